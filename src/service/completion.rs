@@ -1,4 +1,6 @@
-//! Completion: how a waiting request gets its answer.
+//! The answer to a request arises later, and on another thread than its client's. This file defines
+//! the answers, and their way back: each request carries a [`ReplyTo`], which names an [`Inbox`]
+//! and a [`Ticket`] in it.
 //!
 //! A request waits in up to three tables. Each holds what only its owner knows:
 //!
@@ -9,10 +11,9 @@
 //! | [`Coalescer`](super::Coalescer) | its clients | how is an answer split among clients? |
 //!
 //! One table cannot do all this. The replica forgets a proposal when it *commits*. The outcome
-//! exists only when the entry *applies*, on another thread and without the core's lock. So a write
-//! takes the lock a second time, to find its client in the shell's table. The loops share
-//! the coalescer, and hold no lock while they write replies. The tables agree because of three
-//! rules:
+//! exists only when the entry *applies*, on another thread and without the shell's lock. So a write
+//! takes the lock a second time, to find its client in the shell's table. The event loops share the
+//! coalescer, and hold no lock while they write replies. Three rules keep the tables in agreement:
 //!
 //! - `Shell::ask` inserts into the shell's table and proposes under one lock. `Shell::cancel`
 //!   removes from both under one lock. So a proposal is pending only while a client waits for it;
@@ -53,11 +54,11 @@ pub enum Answer {
     },
     /// The store may be read now.
     MayRead,
-    /// The end of a job that went to another group.
+    /// The result of a job of scripts that went to another group.
     Job(Box<JobEnd>),
-    /// The reply to a [`ListenRequest`](super::ListenRequest), or to a command of search.
+    /// The reply to a [`ListenRequest`](super::ListenRequest), or to a search command.
     Reply(Box<Reply>),
-    /// The encoded definition of an index, and the partials of a query in all groups.
+    /// The encoded definition of an index, then each group's partial result of a query.
     Shares(Vec<Bytes>),
     /// The request ends without a result.
     Unserved(Unserved),
@@ -87,29 +88,30 @@ impl Answer {
 /// The part of an [`Answer`] that belongs to one client.
 #[derive(Debug)]
 pub enum ClientAnswer<'a> {
-    /// See [`Answer::Outcomes`].
+    /// The outcomes of this client's commands, and the index of their entry.
     Outcomes(Vec<Outcome>, Index),
-    /// See [`Answer::Stamped`].
+    /// This node's overlay has the client's eventual writes.
     Stamped {
         /// For each write of this client, in order: whether it has deleted a key that existed.
         existed: &'a [bool],
         /// The node that stamped them.
         by: Option<NodeId>,
     },
-    /// See [`Answer::MayRead`].
+    /// The store may be read now.
     MayRead,
-    /// See [`Answer::Job`].
+    /// The result of a job of scripts that went to another group.
     Job(Box<JobEnd>),
-    /// See [`Answer::Reply`].
+    /// The reply to a [`ListenRequest`](super::ListenRequest), or to a search command.
     Reply(Box<Reply>),
-    /// See [`Answer::Shares`].
+    /// The encoded definition of an index, then each group's partial result of a query.
     Shares(Vec<Bytes>),
-    /// See [`Answer::Unserved`].
+    /// The request ends without a result.
     Unserved(Unserved),
 }
 
 impl ClientAnswer<'_> {
-    /// The reason of an answer that is not the result which its request wants.
+    /// The reason of a failed request. Call it only after the expected kind of result has not
+    /// matched.
     pub(super) fn unserved(&self) -> Unserved {
         let ClientAnswer::Unserved(unserved) = self else {
             debug_assert!(false, "the answer to another kind of request: {self:?}");
@@ -122,7 +124,7 @@ impl ClientAnswer<'_> {
 /// Names one request of an inbox. An inbox never uses a ticket twice.
 pub type Ticket = u64;
 
-/// Takes answers, in any order, from any thread.
+/// The receiver of a client's or an event loop's answers. They come in any order, from any thread.
 pub trait Inbox: Send + Sync {
     /// Puts an answer in. Returns true if the owner must be woken for it. If the ticket is no
     /// longer open, the answer is dropped here or by the owner.
@@ -131,8 +133,9 @@ pub trait Inbox: Send + Sync {
     /// Wakes the owner. Called without any lock held, once for many answers.
     fn wake(&self);
 
-    /// True if several clients may share one of its requests. Then each of them forwards its own
-    /// commands that the log has refused, so that none waits for those of another.
+    /// True if several clients may share one request of this inbox. Then each client itself
+    /// forwards its commands that the log has refused, so that no client waits for the commands of
+    /// another.
     fn is_shared(&self) -> bool {
         false
     }
@@ -143,20 +146,20 @@ pub trait Inbox: Send + Sync {
     }
 }
 
-/// Tells any thread whether a client has cancelled its requests (`cancellation.rs`).
+/// Tells any thread whether a client has cancelled its requests (`shell/cancellation.rs`).
 pub trait CancelToken: Send + Sync {
     /// True once the client has closed its connection. It costs a system call, and never waits.
     fn is_cancelled(&self) -> bool;
 }
 
-/// The place to which an answer goes.
+/// The return address of a request.
 #[derive(Clone)]
 pub struct ReplyTo {
     /// The inbox that the answer goes to.
     pub inbox: Arc<dyn Inbox>,
     /// The ticket of the request in that inbox.
     pub ticket: Ticket,
-    /// After this time, nobody reads the answer.
+    /// After this time, the client no longer reads the answer.
     pub deadline: Now,
 }
 
@@ -201,7 +204,7 @@ impl Answers {
         self.ready.is_empty()
     }
 
-    /// Hands the answers over. Call it without any lock held.
+    /// Puts the answers into their inboxes, and wakes the owners. Call it without any lock held.
     pub fn deliver(&mut self) {
         if self.ready.is_empty() {
             return;
@@ -234,7 +237,7 @@ pub enum Consequence {
 #[derive(Debug)]
 pub struct Superseded;
 
-/// The request of `entry`, if the start `boot` of `node` has made it.
+/// The id of the request in `entry`, if this process (the start `boot` of `node`) has proposed it.
 pub fn own_request(entry: &Entry, node: NodeId, boot: u64) -> Option<RequestId> {
     match &entry.payload {
         Payload::Batch { proposal, .. } => {

@@ -1,14 +1,15 @@
-//! The number of error replies by their first word, for ERRORSTATS of INFO.
+//! Counts error replies by their code, such as `ERR` or `WRONGTYPE`, for `INFO errorstats`. Scripts
+//! can invent codes, so the table is bounded.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 
 use nodesync_base::allocations::Retained;
 
-/// The most words that are counted, as in Redis. Scripts can invent further ones.
+/// The most distinct codes that are counted, as in Redis.
 const CODES_MAX: usize = 128;
 
-/// The memory of a full table. No limit counts it.
+/// The memory of a full table. No memory limit includes it.
 const BYTES_MAX: usize = 32 << 10;
 
 /// The errors of a node's clients.
@@ -31,7 +32,7 @@ impl ErrorCounts {
         self.retained.check(0, BYTES_MAX, "the table of errors");
     }
 
-    /// The number of replies with each word.
+    /// The number of replies with each code.
     pub fn by_code(&self) -> &BTreeMap<String, u64> {
         &self.counts
     }

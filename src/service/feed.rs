@@ -16,7 +16,7 @@ mod replicas;
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use backlog::Backlog;
+use backlog::{Backlog, move_oldest_entry};
 use commands::Commands;
 use nodesync_base::clock::Now;
 use nodesync_base::types::glob::Glob;
@@ -154,7 +154,9 @@ impl Feed {
         }
         self.bytes += bytes;
         self.changes.extend(changes.iter().cloned());
-        self.departures.extend(changes.iter().filter_map(Change::departure).map(|it| (index, it)));
+        self.departures.extend(
+            changes.iter().filter_map(Change::departure).map(|departure| (index, departure)),
+        );
         self.trim()
     }
 
@@ -198,14 +200,14 @@ impl Feed {
             if self.backlog.bytes() > backlog_bytes_max && self.backlog.drop_entry(&mut old) {
                 continue;
             }
-            let Some(index) = self.changes.front().map(|change| change.index) else { break };
-            let count = self.changes.iter().take_while(|change| change.index == index).count();
-            old.extend(self.changes.drain(..count));
-            let entry = &old[old.len() - count..];
-            self.bytes -= entry.iter().map(Change::bytes).sum::<usize>();
+            let first = old.len();
+            let Some((index, bytes)) = move_oldest_entry(&mut self.changes, &mut old) else {
+                break;
+            };
+            self.bytes -= bytes;
             self.oldest = index;
             if feeds_backlog {
-                self.backlog.extend(entry);
+                self.backlog.extend(&old[first..]);
             } else {
                 self.backlog = Backlog::after(index);
             }
@@ -223,12 +225,14 @@ impl Feed {
         if self.latest == self.backlog.oldest() || Arc::ptr_eq(&former, &self.libraries) {
             return;
         }
-        let lacks =
-            |all: &Libraries, it: &Library| all.get(&it.name).is_none_or(|own| own.sha != it.sha);
+        let lacks = |all: &Libraries, library: &Library| {
+            all.get(&library.name).is_none_or(|own| own.sha != library.sha)
+        };
         // Deletions come first, because a function may pass from one library to another.
-        let deleted = former.iter().filter(|it| lacks(&self.libraries, it)).map(|it| (it, None));
-        let loaded = self.libraries.iter().filter(|it| lacks(&former, it));
-        for (library, code) in deleted.chain(loaded.map(|it| (it, Some(&it.code[..])))) {
+        let deleted =
+            former.iter().filter(|old| lacks(&self.libraries, old)).map(|old| (old, None));
+        let loaded = self.libraries.iter().filter(|new| lacks(&former, new));
+        for (library, code) in deleted.chain(loaded.map(|new| (new, Some(&new.code[..])))) {
             let record = Record::new(Version::default(), library.name.as_bytes(), code);
             let change = Change::new(self.latest, Event::Library, record.share_key());
             let change = Change { value: record.share_value(), ..change };

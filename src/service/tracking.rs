@@ -1,14 +1,16 @@
-//! Client-side caching: which client caches which key, and which clients to tell of a change.
+//! Client-side caching (CLIENT TRACKING): a client that caches a key must be told when the key
+//! changes. This table knows which client caches which key.
 //!
-//! The table registers a client for a key before the client reads the key. When the key changes,
-//! the client gets a message and is removed from the key: to be told again, it must read the key
-//! again. A client in broadcast mode is registered for prefixes instead, and stays registered.
+//! A client is registered for a key before it reads the key. When the key changes, the client gets
+//! an invalidation message and is unregistered, until it reads the key again. A client in broadcast
+//! mode is registered for prefixes instead, and stays registered.
 //!
-//! **NOLOOP.** A client that does not want messages about its own changes names the keys that it is
-//! about to write, and its writes get a log entry of their own. The table notes the entry that
-//! changes each of these keys, until the client learns which entry was its own. A reply cannot tell
-//! that: LINSERT returns -1 without a change, and SUNIONSTORE changes only one of its keys. In
-//! doubt the client gets the message: one too many does no harm, a missing one does.
+//! **NOLOOP.** A client may want no messages about its own changes. Before each *run* (consecutive
+//! commands that are submitted together), it names the keys that it will write, and the run gets a
+//! log entry of its own. The table notes which entries change those keys, until the client learns
+//! which entry was its own. The replies cannot show what a run has changed: LINSERT returns -1
+//! without a change, and SUNIONSTORE changes only one of its keys. In doubt the client gets the
+//! message: an extra message does no harm, a missing one does.
 
 use std::collections::BTreeMap;
 use std::mem;
@@ -26,24 +28,26 @@ use nodesync_store::Change;
 const KEY_BYTES: usize = tree_bytes::<(Key, Vec<u64>)>(1) + 32;
 const ITEM_BYTES: usize = size_of::<u64>();
 
-/// The tracked keys may exceed their count by this much: the first nodes are nearly empty.
+/// The tracked keys may take this much more memory than is counted: the first nodes of the trees
+/// are nearly empty.
 const UNCOUNTED_BYTES_MAX: usize = 4 << 10;
 
-/// Disconnected clients stay registered for a key. They are removed once the key has this many
-/// clients more than there are clients that track keys.
+/// Disconnected clients stay registered for a key. They are removed once the key's list exceeds the
+/// number of tracking clients by this much.
 const LEFT_MAX: usize = 16;
 
-/// A client has at most this many writes in flight. So of more changes, one is another client's.
+/// A client has at most this many writes in flight. So among more changes of a key, at least one is
+/// another client's.
 const CHANGES_MAX: usize = 256;
 
-/// The tracked keys of a node's clients. `L` is the way to a client.
+/// The tracked keys of a node's clients. `L` is a handle by which a client gets messages.
 #[derive(Debug)]
 pub struct TrackedKeys<L> {
     clients: BTreeMap<u64, Client<L>>,
     /// For each key, the clients that may cache it, in ascending order.
     keys: BTreeMap<Key, Vec<u64>>,
     prefixes: BTreeMap<Arc<[u8]>, CompactMap<u64, ()>>,
-    /// The memory of those prefixes, and of their places in the options.
+    /// The memory of `prefixes`, and of their entries in the clients' options.
     prefix_bytes: usize,
     /// The number of clients of all keys together.
     items: usize,
@@ -56,10 +60,11 @@ pub struct TrackedKeys<L> {
 /// The keys that a client must remove from its cache. `None` means all keys.
 pub type Stale = Option<Vec<Key>>;
 
-/// The keys that an entry with these changes makes stale. `hidden` are those of eventual writes
-/// that it has overruled.
+/// The keys to invalidate after an entry with these changes. `hidden` are the keys of eventual
+/// writes that the entry has overruled.
 pub fn stale_after(changes: &[Change], hidden: &[Key]) -> Stale {
-    // This node hears of no later change of a key that has left with its slot.
+    // When a slot moves away, this node hears of no later change of its keys. So invalidate
+    // everything.
     let ends_all = |change: &Change| change.event.clears() || change.event == Event::SlotsOut;
     let of_keys = changes.iter().filter(|change| !change.event.hands_over());
     let keys = of_keys.map(|change| &change.key).chain(hidden).cloned();
@@ -69,7 +74,8 @@ pub fn stale_after(changes: &[Change], hidden: &[Key]) -> Stale {
 /// A client that tracks keys.
 #[derive(Debug)]
 struct Client<L> {
-    /// Its options, each with its way. All but the last hold for unanswered requests only.
+    /// The client's options, each with the handle of its receiver. All but the last are former
+    /// options, which hold only for unanswered requests.
     options: Vec<(L, Tracking)>,
     /// The keys that the client is writing, and what has changed each of them meanwhile.
     writes: BTreeMap<Key, OwnWrite>,
@@ -80,14 +86,14 @@ struct Client<L> {
 pub enum ChangeSource {
     /// The log entry with this index.
     Entry(Index),
-    /// An eventual write, or anything else beside the log.
+    /// An eventual write, or any other change that bypasses the log.
     Other,
 }
 
 /// A key that runs of a client with NOLOOP are writing.
 #[derive(Debug, Default)]
 struct OwnWrite {
-    /// The number of the last of them.
+    /// The number of the last such run.
     last_run: u64,
     /// The changes that may be the client's own.
     changes: Vec<ChangeSource>,
@@ -124,7 +130,7 @@ impl<L: Clone> Client<L> {
         self.options.iter().filter_map(|(_, tracking)| tracking.prefixes.as_ref()).flatten()
     }
 
-    /// Adds one way for each receiver among the options that a message concerns.
+    /// Adds the handle of each distinct receiver among the options that a message `concerns`.
     fn add_ways(&self, ways: &mut Vec<L>, concerns: &dyn Fn(&Tracking) -> bool) {
         for (at, (way, own)) in self.options.iter().enumerate() {
             let mut earlier = self.options[..at].iter();
@@ -165,8 +171,8 @@ impl<L> Default for TrackedKeys<L> {
 
 impl<L: Clone> TrackedKeys<L> {
     /// Replaces the tracking options of a client. `None` removes the client. With the last client
-    /// all keys go too, because then no thread reports changes to the table. `way` leads to the
-    /// client, or to the client that it redirects its messages to.
+    /// all keys go too, because no thread reports changes to an unused table. `receiver` leads to
+    /// the client, or to the client that it redirects its messages to.
     pub fn change(&mut self, id: u64, way: L, tracking: Option<Tracking>) {
         let mut client = self.take_client(id);
         client.options.pop();
@@ -177,7 +183,7 @@ impl<L: Clone> TrackedKeys<L> {
         self.put_client(id, client);
     }
 
-    /// Gives a client new options. Its present ones hold too, until [`TrackedKeys::end_former`].
+    /// Gives a client new options. Its former options hold too, until [`TrackedKeys::end_former`].
     pub fn overlap(&mut self, id: u64, way: L, tracking: Tracking) {
         let mut client = self.take_client(id);
         client.options.push((way, tracking));
@@ -193,7 +199,7 @@ impl<L: Clone> TrackedKeys<L> {
         self.put_client(id, client);
     }
 
-    /// Removes a client and its prefixes. An unknown one has no options.
+    /// Removes a client and its prefixes. An unknown client is returned without options.
     fn take_client(&mut self, id: u64) -> Client<L> {
         let unknown = Client { options: Vec::new(), writes: BTreeMap::new() };
         let client = self.clients.remove(&id).unwrap_or(unknown);
@@ -235,12 +241,12 @@ impl<L: Clone> TrackedKeys<L> {
         (self.items, self.key_bytes) = (0, 0);
     }
 
-    /// The memory of all prefixes. Their names in the options belong to the sessions.
+    /// The memory of all prefixes. The names in the options are counted by the connections.
     pub fn prefix_bytes(&self) -> usize {
         self.prefix_bytes
     }
 
-    /// The part of that memory that a client would take if it shared no prefix.
+    /// The memory that a client's prefixes would take if no other client shared them.
     pub fn prefix_bytes_of(&self, id: u64) -> usize {
         let prefixes = self.clients.get(&id).into_iter().flat_map(Client::prefixes);
         prefixes.map(|it| distinct_prefix_bytes(it) + ITEM_BYTES + tree_bytes::<Value>(1)).sum()
@@ -291,13 +297,14 @@ impl<L: Clone> TrackedKeys<L> {
                 continue;
             };
             let Err(place) = ids.binary_search(&id) else { continue };
-            // Doubling would leave up to half of the list unused and uncounted.
+            // Grow by an eighth: doubling would leave up to half of the list unused and uncounted.
             if ids.len() == ids.capacity() {
                 ids.reserve_exact(1 + ids.len() / 8);
             }
             ids.insert(place, id);
             self.items += 1;
-            // Otherwise a key that never changes would collect every client that has ever read it.
+            // Drop disconnected clients. Otherwise a key that never changes would collect every
+            // client that has ever read it.
             if ids.len() > self.clients.len() + LEFT_MAX {
                 let before = ids.len();
                 ids.retain(|id| self.clients.contains_key(id));
@@ -307,8 +314,8 @@ impl<L: Clone> TrackedKeys<L> {
         }
     }
 
-    /// Reports changed keys by their stored names. Calls `tell` for each message, with the ways to
-    /// all its receivers.
+    /// Reports changed keys by their stored names, which include the database. Calls `tell` for
+    /// each message, with the handles of all its receivers.
     pub fn changed(
         &mut self,
         keys: &[Key],
@@ -333,7 +340,8 @@ impl<L: Clone> TrackedKeys<L> {
         change: Option<ChangeSource>,
         tell: &mut impl FnMut(Stale, Vec<L>),
     ) {
-        // The name of a changed key may share its record, so go on with the table's own copy.
+        // The name of a changed key may keep its whole record alive, so continue with the table's
+        // own copy.
         let Some((ref key, ids)) = self.keys.remove_entry(key) else { return };
         self.items -= ids.len();
         self.key_bytes -= key.len();
@@ -342,7 +350,8 @@ impl<L: Clone> TrackedKeys<L> {
         for id in ids {
             // The client may have left, or may have changed to broadcast mode.
             let client = self.clients.get_mut(&id);
-            let Some(client) = client.filter(|it| it.options.iter().any(|it| tracks_reads(&it.1)))
+            let Some(client) = client
+                .filter(|client| client.options.iter().any(|(_, tracking)| tracks_reads(tracking)))
             else {
                 continue;
             };
@@ -362,7 +371,7 @@ impl<L: Clone> TrackedKeys<L> {
         }
     }
 
-    /// One message for each prefix, with all its keys.
+    /// Sends one message for each matching prefix, with all its changed keys.
     fn broadcast(
         &mut self,
         keys: &[Key],
@@ -378,8 +387,9 @@ impl<L: Clone> TrackedKeys<L> {
         }
         for (prefix, keys) in changed {
             let mut ways = Vec::new();
-            let has_prefix =
-                |it: &Tracking| it.prefixes.as_ref().is_some_and(|it| it.contains(&*prefix));
+            let has_prefix = |tracking: &Tracking| {
+                tracking.prefixes.as_ref().is_some_and(|own| own.contains(&*prefix))
+            };
             for id in self.prefixes.get(&prefix).into_iter().flat_map(CompactMap::keys) {
                 let Some(client) = self.clients.get_mut(id) else { continue };
                 if client.writes.is_empty() {
@@ -410,8 +420,8 @@ impl<L: Clone> TrackedKeys<L> {
         }
     }
 
-    /// Ends the writes of a client's oldest run. `own` are the sources that have certainly made
-    /// no other client's changes.
+    /// Ends the writes of a client's oldest run, and invalidates the keys that others have changed
+    /// meanwhile. `own` are the sources that hold only this client's changes.
     pub fn end_writes(
         &mut self,
         id: u64,
@@ -431,7 +441,8 @@ impl<L: Clone> TrackedKeys<L> {
                     changes.remove(at);
                 }
             }
-            // A later entry may be that of a later run.
+            // A later entry may be that of the client's later run, so it is judged when that run
+            // ends.
             let (count, has_later_run) = (changes.len(), *last_run > run);
             changes.retain(|change| has_later_run && is_later(change));
             if changes.len() < count {
@@ -449,10 +460,9 @@ impl<L: Clone> TrackedKeys<L> {
     /// Removes keys until the table is within its limits. Their clients are told to drop them.
     pub fn evict_excess(&mut self, limits: TrackingLimits, mut tell: impl FnMut(Stale, Vec<L>)) {
         while self.keys.len() > limits.keys_max || self.bytes() > limits.bytes_max {
-            // Continue behind the last removed key, so that not the same keys are removed each
-            // time.
-            let behind = self.evicted.take().map_or(Bound::Unbounded, Bound::Excluded);
-            let next = self.keys.range((behind, Bound::Unbounded)).next();
+            // Continue after the last evicted key, so that all keys take turns.
+            let after = self.evicted.take().map_or(Bound::Unbounded, Bound::Excluded);
+            let next = self.keys.range((after, Bound::Unbounded)).next();
             let Some((key, _)) = next.or_else(|| self.keys.first_key_value()) else { return };
             let key = key.clone();
             self.forget(&key, None, &mut tell);

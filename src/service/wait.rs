@@ -1,5 +1,8 @@
-//! WAIT (Redis): how many other nodes hold all writes that were committed before it. WAITAOF
-//! also asks for this node's disk, and for the eventual writes.
+//! The commands WAIT and WAITAOF. WAIT blocks a client until enough other nodes hold all writes
+//! that were committed before it. WAITAOF also waits for this node's disk, and for the client's
+//! eventual writes, which are acknowledged before they are in the log.
+//!
+//! Both are answered from Raft's replication progress, and add nothing to the log.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -11,11 +14,12 @@ use nodesync_raft::replica::{RoleName, Status};
 /// A WAIT that has not been answered yet.
 #[derive(Clone, Copy, Debug)]
 pub struct Wait {
-    /// The number of other nodes that must hold the index. With 0, this node's sync wakes it.
+    /// The number of other nodes that must hold the index. With 0, this node's own sync wakes the
+    /// client.
     pub replicas: usize,
     /// The latest entry that was committed when WAIT began.
     pub index: Index,
-    /// The time of the reply if they do not hold it by then.
+    /// The time of the reply if too few nodes hold the index by then.
     pub deadline: Now,
 }
 
@@ -49,7 +53,7 @@ pub struct SyncWait {
     pub wait: Wait,
     /// True if this node must have synced the writes too.
     pub is_local: bool,
-    /// The client's eventual writes have at most this version. `None` once the log has them all.
+    /// The highest version of the client's eventual writes. `None` once the log has them all.
     pub undrained: Option<Version>,
 }
 
@@ -62,26 +66,28 @@ impl SyncWait {
             self.wait.index = status.commit;
         }
         if self.undrained.is_some() {
-            // Each write is committed by now, or held. The copies that peers hold are not known.
+            // Each write is committed by now, or this node still holds it. Which peers hold copies
+            // is not known.
             return (status.durable >= status.commit && status.unsynced == 0, 0);
         }
         (status.durable >= self.wait.index, self.wait.holders(status))
     }
 }
 
-/// The latest index that this node has synced, then those of `held_elsewhere`.
+/// At position `n`: the latest index that `n` other nodes hold. At position 0: the latest index
+/// that this node has synced.
 pub fn held_indexes(status: &Status) -> Vec<Index> {
     let mut held = held_elsewhere(status);
     held.insert(0, status.durable);
     held
 }
 
-/// The latest index that one other node is known to hold, then the one that two of them hold, and
+/// The latest index that one other node is known to hold, then the latest that two nodes hold, and
 /// so on.
 fn held_elsewhere(status: &Status) -> Vec<Index> {
     if status.role != RoleName::Leader {
-        // Only the leader knows the progress of each node. But a majority of the voters holds
-        // whatever is committed, and WAIT asks for nothing else.
+        // Only the leader knows the progress of each node. But a majority of the voters holds every
+        // committed entry, and WAIT asks only about committed entries.
         return vec![Index::MAX; status.holders_min];
     }
     let matched = status.peers.iter().filter_map(|peer| peer.progress);
@@ -90,13 +96,13 @@ fn held_elsewhere(status: &Status) -> Vec<Index> {
     held
 }
 
-/// The clients that WAIT. Whenever the leader learns of progress, it finds those that have their
-/// result without a look at the others.
+/// The clients that are blocked in WAIT. They are sorted by goal, so new progress finds the
+/// finished clients without visiting the others. `L` is a handle that wakes a client.
 #[derive(Debug)]
 pub struct WaitingForReplicas<L> {
-    /// The way to each client, by its number, with its goal.
+    /// The handle and the goal of each client, by its id.
     clients: BTreeMap<u64, (L, Goal)>,
-    /// The goals of all clients, each with the client's number.
+    /// The goals of all clients, each with the client's id.
     goals: BTreeSet<(Goal, u64)>,
 }
 
@@ -130,7 +136,7 @@ impl<L> WaitingForReplicas<L> {
         self.clients.is_empty()
     }
 
-    /// Removes the clients whose goal is reached, and returns the ways to them. `held` comes from
+    /// Removes the clients whose goal is reached, and returns their handles. `held` comes from
     /// [`held_indexes`].
     pub fn reached(&mut self, held: &[Index]) -> Vec<L> {
         let mut ways = Vec::new();

@@ -1,5 +1,11 @@
-//! A node's part in the settings that belong to its cluster: the declarations that it has yet to
-//! propose, and the values by which it acts meanwhile. `types/declared_settings.rs` has the rule.
+//! Some settings stand in each node's configuration file, but hold for the whole cluster:
+//! `maxmemory-policy`, `encrypt-to` and `requirepass`. So each node *declares* its values in the
+//! log, and the cluster judges whether a value is an edit or merely old
+//! (`types/declared_settings.rs` has the rule). This file finds the declarations that a node has
+//! yet to propose, and the values by which it acts meanwhile.
+//!
+//! In a cluster of several Raft groups, the *metadata group* keeps the settings, and the other
+//! groups have copies that may lag.
 
 use std::sync::Arc;
 
@@ -13,22 +19,22 @@ use nodesync_base::types::{
 use nodesync_commands::{Command, DeclarePolicy, DeclareSetting};
 use nodesync_store::Store;
 
-/// The values with which a node has started.
+/// The values with which a node has started, and which it must declare.
 #[derive(Clone, Debug)]
 pub struct Declarer {
     /// The node.
     pub id: NodeId,
-    /// The incarnation of its data directory.
+    /// The incarnation of the node's data directory.
     pub directory: u64,
-    /// Its `maxmemory-policy`.
+    /// The node's `maxmemory-policy`.
     pub policy: Option<PolicyChange>,
-    /// Its `encrypt-to`.
+    /// The node's `encrypt-to`.
     pub encryption: Encryption,
-    /// The digest of its `requirepass`.
+    /// The digest of the node's `requirepass`.
     pub password: Option<[u8; 32]>,
-    /// False if that setting, or its absence, says nothing about the cluster's password.
+    /// False if `requirepass`, or its absence, says nothing about the cluster's password.
     pub declares_password: bool,
-    /// True if it writes an archive or scheduled backups.
+    /// True if the node writes an archive or scheduled backups.
     pub uploads: bool,
 }
 
@@ -37,7 +43,7 @@ pub struct Declarer {
 pub struct ClusterView {
     /// The node's state.
     pub store: Arc<Store>,
-    /// Its group.
+    /// The node's Raft group.
     pub group: Group,
     /// The feature level of that group.
     pub level: Level,
@@ -49,25 +55,25 @@ pub struct ClusterView {
     pub is_current: bool,
     /// True if each peer has announced that it runs without `maxmemory-policy`.
     pub peers_lack_policy: bool,
-    /// The keys that any peer has announced as its own.
+    /// The encryption keys that any peer has announced as its own.
     pub peer_encryption: Encryption,
 }
 
 /// A declaration that the cluster has not recorded yet.
 #[derive(Debug)]
 pub struct PendingDeclaration {
-    /// Its meaning, if the cluster's state stays as it is.
+    /// How the cluster will judge the declaration, if its state stays as it is.
     pub verdict: Verdict,
     command: Command<'static>,
 }
 
 impl ClusterView {
-    /// The level that a declaration may have.
+    /// The highest feature level that both this group and the metadata group have.
     fn common_level(&self) -> Level {
         self.metadata_level.map_or(self.level, |level| level.min(self.level))
     }
 
-    /// True if the node's copy of the metadata is not the one that the metadata group has.
+    /// True if the node's copy of the metadata differs from the metadata group's.
     fn has_stale_copy(&self) -> bool {
         let own = || self.store.metadata().copy_digest(Level::NEWEST);
         self.metadata_digest.is_some_and(|digest| digest != own())
@@ -86,15 +92,15 @@ impl ClusterView {
         others.chain([&self.group]).flat_map(of_group).collect()
     }
 
-    /// True if [`ClusterView::members`] can be trusted. A restored group lists those of its backup
-    /// until it has heard each other group.
+    /// True if [`ClusterView::members`] can be trusted. A restored group lists the members in its
+    /// backup until it has heard from each other group.
     fn knows_members(&self) -> bool {
         self.store.layout().is_none_or(|layout| layout.ownership == Ownership::Valid)
     }
 }
 
 impl Declarer {
-    /// The next command to propose. A repeated one changes nothing.
+    /// The next declaration to propose, encoded. Proposing it twice changes nothing.
     pub fn next(&self, view: &ClusterView) -> Option<Bytes> {
         if !view.is_current || view.metadata_level.is_none() || !view.knows_members() {
             return None;
@@ -103,7 +109,7 @@ impl Declarer {
         Some(pending.command.to_vec().into())
     }
 
-    /// The node's declaration of a setting, unless its state has it.
+    /// The node's declaration of a setting, unless its store has recorded that declaration already.
     pub fn pending(
         &self,
         setting: ClusterSetting,
@@ -115,7 +121,8 @@ impl Declarer {
         }
         let (metadata, value) = (view.store.metadata(), self.value(setting));
         let (all, mut dropped) = (metadata.declared_settings(), None);
-        // The older records still judge an edit that has come together with the upgrade.
+        // If the policy was edited together with the upgrade, only the records of the older form
+        // show the edit.
         if is_policy && !all.knows_node(setting, self.directory) {
             let older = self.older_declaration(view).filter(|it| it.verdict == Verdict::Edit);
             if value.is_none() {
@@ -155,8 +162,8 @@ impl Declarer {
         match setting {
             ClusterSetting::EvictionPolicy => !store.policies().get().is_default(),
             ClusterSetting::EncryptTo => {
-                // A new or restored group may lack the key only because its copy of the metadata
-                // is old. A copy that has the node's own record is not.
+                // A new or restored group may lack the key only because its copy of the metadata is
+                // old. Once the copy has the node's own record, it is known to be current.
                 let has_copy = store.layout().is_some_and(|layout| !layout.keeps_metadata());
                 !store.metadata().encryption().is_default() || self.uploads && has_copy
             }
@@ -174,8 +181,9 @@ impl Declarer {
         let is_due = view.common_level().rules().has_declared_policies
             && all.is_due(node, setting, &view.store.policies().get());
         let is_edit = all.is_edit(node, setting);
-        // That level takes one missing flag for an edit. So the node withholds it until it knows
-        // that all members lack it, and it knows only those of its own group.
+        // Level 10 takes a single node's missing flag for an edit. So the node withholds its
+        // declaration until it knows that all members lack the flag. It can know that only of its
+        // own group.
         let all_lack_flag =
             view.peers_lack_policy && view.store.layout().is_none_or(|it| it.is_last_group());
         // A stale copy may lack the node's last record, by which the metadata group sees an edit.
@@ -199,8 +207,8 @@ impl Declarer {
         matches!(verdict, Some(Verdict::Edit | Verdict::Restored | Verdict::Withdrawn))
     }
 
-    /// The keys for data that leave the node. `None` while it cannot know them: then no data may
-    /// leave.
+    /// The encryption keys for data that leave the node. `None` while the node cannot know the
+    /// keys: then no data may leave.
     pub fn encryption(&self, view: &ClusterView) -> Option<Encryption> {
         // Read the record before the keys: an entry changes the keys first.
         let is_pending = self.pending(ClusterSetting::EncryptTo, view).is_some();
@@ -211,7 +219,8 @@ impl Declarer {
         }
         let is_replicated = view.common_level().rules().has_declared_settings;
         let own = if is_replicated { &*cluster } else { &self.encryption };
-        // A peer has not declared its keys yet, or cannot at this level.
+        // Fall back on a peer's announced keys: the peer has not declared them yet, or cannot at
+        // this level.
         let candidates = [own, &*cluster, &view.peer_encryption];
         Some(candidates.into_iter().find(|it| !it.is_default()).cloned().unwrap_or_default())
     }

@@ -1,13 +1,14 @@
-//! Eviction on the leader: the evictor chooses victims, and proposes "delete, if still this
-//! version". Applying it checks each key and its policy again (`store/removal/eviction.rs`), so a
-//! late, lost or repeated proposal does no harm. Like the sweeper it makes one proposal at a time.
+//! Eviction at `maxmemory`. All replicas must evict the same keys, so only the leader chooses
+//! victims, and proposes "delete, if still this version". Applying the proposal checks each key and
+//! its policy again (`store/removal/eviction.rs`), so a late, lost or repeated proposal does no
+//! harm. One proposal is under way at a time.
 //!
-//! It keeps the data some way below the limit of the fullest live member, so that writers need not
-//! wait (`replica/admission/eviction.rs`).
+//! The evictor keeps the data some way below the limit of the fullest live member, so that writers
+//! need not wait (`replica/admission/eviction.rs`).
 //!
-//! **Victims.** Like Redis it takes the worst keys of a sample. The sample is the next slots in
-//! turn, of all databases that evict. Databases with the same order are ranked together, and each
-//! order gives up the same share of its keys.
+//! **Victims.** Like Redis, the evictor takes the worst keys of a sample. Each sample is the next
+//! few hash slots, in all databases that evict. Databases with the same order (LRU, LFU and so on)
+//! are ranked together, and each order gives up the same share of its keys.
 
 use std::collections::BTreeMap;
 use std::mem;
@@ -27,28 +28,28 @@ use crate::background::sweeper::Sweep;
 /// The pause while writes come and memory is nearly full.
 const INTERVAL: Duration = Duration::from_millis(5);
 
-/// The pause otherwise.
+/// The pause while no writes come, or memory is far from full.
 const IDLE: Duration = Duration::from_millis(50);
 
-/// Eviction begins below the limit by the limit divided by this, …
+/// Eviction keeps a headroom below the limit: the limit divided by this number.
 const HEADROOM_PART: u64 = 16;
 
-/// … but by no more than this.
+/// The largest headroom.
 const HEADROOM_MAX: u64 = 64 << 20;
 
-/// A proposal frees this much more than it must, at most, so that the next one can wait.
+/// A proposal frees at most this much more than it must, so that the next proposal can wait.
 const SURPLUS_MAX: u64 = 1 << 20;
 
-/// One of this many sampled keys is evicted, at most.
+/// At most one in this many sampled keys is evicted.
 const SAMPLES_PER_VICTIM: usize = 8;
 
 /// The least number of keys in a sample, if there are as many.
 const SAMPLES_MIN: usize = 256;
 
-/// The most victims of a proposal, …
+/// The most victims of a proposal.
 const VICTIMS_MAX: usize = 4 << 10;
 
-/// … and the most bytes of their names.
+/// The most bytes of the victims' names in a proposal.
 const NAME_BYTES_MAX: usize = 256 << 10;
 
 /// The most records that a sample visits. Most keys may lack the expiry that the policy asks for.
@@ -70,7 +71,7 @@ pub struct Evictor {
 
 /// A key that may be evicted.
 struct Candidate {
-    /// The lower, the sooner it goes.
+    /// The key with the lowest score is evicted first.
     score: (u64, u64),
     key: Key,
     version: Version,
@@ -83,7 +84,7 @@ struct Sample {
     by_order: BTreeMap<EvictionOrder, Vec<Candidate>>,
     keys: usize,
     bytes: u64,
-    /// True if it has all slots.
+    /// True if the sample covers all slots.
     is_complete: bool,
 }
 
@@ -96,7 +97,8 @@ impl Evictor {
     /// The next step. `pressure` is `None` if this node does not lead.
     pub fn next(&mut self, level: Level, pressure: Option<MemoryPressure>, store: &Store) -> Sweep {
         let is_idle = mem::replace(&mut self.applied, store.applied()) == self.applied;
-        // The proposal was refused, and the next one would be, too.
+        // Nothing was applied, so the proposal was refused. An immediate retry would be refused
+        // too.
         if mem::take(&mut self.has_proposed) && is_idle {
             return Sweep::Sleep(IDLE);
         }
@@ -125,8 +127,9 @@ impl Evictor {
     }
 
     fn evict(&mut self, pressure: MemoryPressure, store: &Store, is_idle: bool) -> Sweep {
-        // A restored store begins at the first level, which grants no discount. Its data may seem
-        // twice as large until it has applied the entry that raises the level.
+        // A restored store begins at the first feature level, which counts its data differently.
+        // The data may seem twice as large until the store has applied the entry that raises the
+        // level.
         if !store.published.rules().has_eviction {
             return Sweep::Sleep(INTERVAL);
         }
@@ -178,14 +181,15 @@ impl Evictor {
     }
 }
 
-/// The place of a record in an order.
+/// The rank of a record in an eviction order. The lowest goes first.
 fn score(order: EvictionOrder, record: &Record, now: UnixTime, seed: u64) -> (u64, u64) {
     match order {
         EvictionOrder::Lru => (record.last_access().0, record.version().0),
         EvictionOrder::Lfu => (record.frequency(now).into(), record.last_access().0),
         EvictionOrder::Lrm => (record.version().0, 0),
         EvictionOrder::Ttl => (record.deadline().map_or(u64::MAX, |expiry| expiry.0), 0),
-        // From the key, because a slot yields its records in an order that no seed decides.
+        // Hash the key instead of drawing a number: a slot yields its records in an order that no
+        // seed decides, and runs must be repeatable.
         EvictionOrder::Random => {
             let mix = |hash: u64, byte: &u8| Rng::new(hash ^ u64::from(*byte)).bits();
             (record.key().iter().fold(seed, mix), 0)
@@ -204,7 +208,8 @@ impl Sample {
 
     /// The worst candidates, until they take `wanted` bytes or a proposal is full.
     fn victims(self, wanted: u64) -> Vec<Candidate> {
-        // Beyond the worst share of a partial sample, other slots have better victims.
+        // Take only the worst share of a partial sample. Beyond it, other slots have better
+        // victims.
         let share = if self.is_complete { 1 } else { SAMPLES_PER_VICTIM };
         let mut ranked = Vec::new();
         for mut candidates in self.by_order.into_values() {

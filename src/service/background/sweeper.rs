@@ -1,14 +1,12 @@
-//! Expiry on the leader: the sweeper brings time into the log, and removes keys after their
-//! deadlines.
+//! Active expiry: the leader's *sweeper* brings the time into the log, and removes expired keys.
 //!
-//! The state's time is that of the latest log entry (`store/lib.rs`). On an idle cluster there is
-//! no new entry, so the leader proposes one as soon as a deadline has passed. The same proposal
-//! names the records to remove. Applying it checks each deadline again, so a late, lost or repeated
-//! proposal does no harm, even from a former leader.
+//! All replicas must expire a key at the same entry, so the store's time is that of the latest log
+//! entry (`store/lib.rs`). An idle cluster has no new entries, so the leader proposes one as soon
+//! as a key has expired. The same proposal names the records to remove. Applying it checks each
+//! expiry again, so a late, lost or repeated proposal does no harm, even from a former leader.
 //!
-//! Only one proposal at a time waits for its answer, and its number of keys is bounded. A million
-//! keys that expire at one moment are invisible at once, and their records disappear within
-//! seconds.
+//! One proposal is under way at a time, and its number of keys is bounded. A million keys that
+//! expire together are invisible at once, and their records disappear within seconds.
 
 use std::time::Duration;
 
@@ -21,20 +19,22 @@ use nodesync_store::Store;
 const IDLE: Duration = Duration::from_millis(100);
 
 /// The pause after a proposal with few keys, so that keys that expire shortly after each other
-/// share the next one.
+/// share the next proposal.
 const INTERVAL: Duration = Duration::from_millis(5);
 
-/// That pause while other entries bring the time into the log. Then expired keys vanish without the
-/// sweeper, and only their memory and their notifications wait.
+/// The pause between searches while other entries bring the time into the log. Expired keys are
+/// then invisible without the sweeper, and only their memory and their notifications wait.
 const BUSY_INTERVAL: Duration = Duration::from_millis(25);
 
 /// The most keys of a proposal. The store applies it within two milliseconds.
 const KEYS_MAX: usize = 1_000;
 
-/// The most bytes of these keys, beside the last one. A full node must hold them in its log too.
+/// The most bytes of keys in a proposal, not counting the last key. Even a full node must hold them
+/// in its log.
 const BYTES_MAX: usize = 256 << 10;
 
-/// The most bytes of cold hashes that a proposal makes each replica load, beside the last one.
+/// The most bytes of cold hashes that a proposal makes each replica load, not counting the last
+/// hash.
 const LOADED_BYTES_MAX: u64 = 1 << 20;
 
 /// The most records that one search visits, which takes some 0.2 ms.
@@ -59,12 +59,13 @@ pub struct Sweeper {
 pub enum Sweep {
     /// Propose these commands, wait for the answer, and call again.
     Ask(Bytes),
-    /// Call again after this time, or as soon as a key gets an earlier deadline than all others.
+    /// Call again after this time, or as soon as a key gets an earlier expiry than all others.
     Sleep(Duration),
 }
 
 impl Sweep {
-    /// This step if it is a proposal. Otherwise the other one's proposal, or the shorter sleep.
+    /// This step if it is a proposal. Otherwise the proposal of `other`, or the shorter of the two
+    /// sleeps.
     pub fn or_else(self, other: impl FnOnce() -> Sweep) -> Sweep {
         let Sweep::Sleep(own) = self else { return self };
         match other() {
@@ -74,8 +75,9 @@ impl Sweep {
     }
 }
 
-/// Keeps the keys that need no load, and some cold hashes with expired fields. A damaged hash would
-/// block the log, so its fields wait for repair. Readers miss them all the same.
+/// Keeps the keys that need no load from disk, and some cold hashes with expired fields. A damaged
+/// hash would block the log, so its fields stay until it is repaired. Readers do not see the
+/// expired fields anyway.
 fn keep_loadable(keys: &mut Vec<Key>, time: UnixTime, store: &Store) {
     let mut loaded = 0;
     keys.retain(|key| {
@@ -89,7 +91,8 @@ impl Sweeper {
     /// does not lead.
     pub fn next(&mut self, time: Option<UnixTime>, store: &Store) -> Sweep {
         let (Some(time), Some(earliest)) = (time, store.due.earliest()) else {
-            // A search raises the bounds by which the reads of a follower rule out overdue keys.
+            // A follower searches too. That raises the lower bounds on expiries, by which its reads
+            // rule out expired keys.
             let is_stale = store.due.earliest().is_some_and(|it| it < store.time());
             if is_stale {
                 store.due.search(
@@ -103,7 +106,7 @@ impl Sweeper {
             return Sweep::Sleep(IDLE);
         };
         if earliest >= time {
-            // A key still exists at the millisecond of its deadline.
+            // A key still exists in the millisecond of its expiry.
             let left = Duration::from_millis(earliest.0 - time.0 + 1);
             // After a longer pause, the next key need not wait for others.
             self.was_small &= left < INTERVAL;
@@ -128,11 +131,12 @@ impl Sweeper {
         self.was_small = keys.len() < KEYS_MAX;
         self.searched = self.was_small.then_some(time);
         if keys.is_empty() {
-            // The key with this deadline was written again. The search has corrected the store's
-            // lower bound.
+            // The key with the earliest expiry was written again. The search has corrected the
+            // store's lower bound.
             return Sweep::Sleep(INTERVAL);
         }
-        // Only the source removes keys then. But time must pass, so that readers miss them.
+        // With REPLICAOF, only the source removes keys. But the log's time must advance, so that
+        // readers do not see expired keys.
         if store.following.refuses_writes() {
             keys = Vec::new();
             self.was_small = true;
@@ -300,7 +304,7 @@ mod tests {
             let millis = if key % 7 == 0 { 90_000 } else { 10 };
             apply(&mut writer, 1_000, set(&key.to_le_bytes(), millis));
         }
-        // Written again without a deadline.
+        // Written again without an expiry.
         apply(&mut writer, 1_000, {
             let mut commands = Vec::new();
             Command::set(&1_u32.to_le_bytes(), b"v").encode(&mut commands);

@@ -1,18 +1,21 @@
-//! Coalescing: the requests of many clients become one request to the replica. All short writes
-//! become one batch, all reads one ReadIndex, and the eventual writes of a loop one stamping. A
-//! request that would get too long is followed by another one. All are sent in one step, and each
-//! answer is split among its clients.
+//! A log entry or a read round costs about as much for one command as for many. So the coalescer
+//! joins the requests of many clients into one request to the replica: all short writes become one
+//! batch, all reads one ReadIndex, and the eventual writes of an event loop one stamping (which
+//! gives them their versions). A request that would get too long is followed by another. All are
+//! submitted in one step, and each answer is split among its clients.
 //!
-//! The loops of a node share one coalescer, so more loops do not make the batches smaller. Any loop
-//! sends the requests that are due, also those of other loops.
+//! The event loops of a node share one coalescer, so more loops do not make the batches smaller.
+//! Any loop submits the requests that are due, including those of other loops.
 //!
-//! Coalescing is sound. The joined requests are all under way at the same time, so linearizability
-//! lets them take effect in any order, at one moment too. A batch keeps each client's commands
-//! together and in order, and the log applies a batch once or not at all.
+//! Coalescing is sound. The joined requests are concurrent, so linearizability lets them take
+//! effect in any order, or all at once. A batch keeps each client's commands together and in order,
+//! and the log applies a batch once or not at all.
 //!
-//! A write may *follow* the latest write of its client. If that one is not sent yet, the two become
-//! one part of their batch. Otherwise the later one begins with an [`After`] that names the earlier
-//! one's part, and a [`Boundary`] keeps its fate apart from that of the other clients.
+//! A *run* is consecutive commands of one client. A pipelining client may send a run that *follows*
+//! its previous write, which is still unanswered. If the previous write is not submitted yet, the
+//! two become one *part* of their batch. Otherwise the later run begins with an [`After`] that
+//! names the earlier part. A [`Boundary`] between parts keeps a refusal of that run from affecting
+//! other clients.
 
 mod split;
 
@@ -38,24 +41,25 @@ use crate::forwarding::forwarded::ForwardedRequest;
 use crate::shell::cancellation::CancellableInbox;
 use crate::shell::{Request, RequestHandle};
 
-/// Lists of requesters that are kept for later requests.
+/// The most emptied lists of requesters that are kept for reuse.
 const SPARE_MAX: usize = 32;
 
-/// From this many commands or reading clients on, a request is not worth a delay, …
+/// From this many commands or reading clients on, a request is not worth a delay.
 const SMALL_COUNT: usize = 64;
 
-/// … nor from this many bytes on.
+/// From this many bytes on, a batch is not worth a delay.
 const SMALL_BYTES: usize = 64 << 10;
 
-/// The number of outcomes for a write that must not share its log entry. It fits into no batch
-/// beside another request, and it takes all outcomes of its answer.
+/// The command count to give for a write that must not share its log entry. With this count it fits
+/// into no batch beside another request, and it takes all outcomes of its answer.
 pub const WHOLE_ENTRY: usize = usize::MAX / 4;
 
-/// While the unanswered writes have this many bytes, no client sends a run ahead. Such runs must
-/// not fill the replica's queue, or the memory of the log, at the cost of other clients.
+/// While the unanswered writes have this many bytes, no client sends a run before its previous one
+/// is answered. Such runs must not fill the replica's queue, or the memory of the log, at the cost
+/// of other clients.
 const CONGESTED_BYTES: usize = 4 << 20;
 
-/// The key of a client that has left.
+/// Replaces the key of a client that has left. No client has this key.
 const GONE: usize = usize::MAX;
 
 /// The writes of one proposal.
@@ -67,7 +71,8 @@ struct WriteBatch {
     commands: usize,
     /// True if a [`Boundary`] stands between the commands of two clients.
     has_boundaries: bool,
-    /// True if a client needs the name of this proposal for its next request.
+    /// True if a client needs the id of this proposal for its next request, so it must not be
+    /// delayed.
     is_urgent: Cell<bool>,
 }
 
@@ -110,9 +115,10 @@ enum Contents {
         bytes: usize,
     },
     Read,
-    /// The read of one client. The replica lets such reads share a tick.
+    /// The read of one client. The replica itself lets these reads share an entry with the time.
     ReadAfterTick,
-    /// The request of one client. The router joins such requests, after it has split them by group.
+    /// The request of one client. The router joins forwarded requests after it has split them by
+    /// group.
     Forwarded(ForwardedRequest),
 }
 
@@ -122,7 +128,7 @@ struct Coalesced {
     contents: Contents,
     /// Ordered by their loops, so that the outcomes of each loop are adjacent.
     requesters: Vec<Requester>,
-    /// Set if its only client can cancel it.
+    /// Set if the request has only one client, which can cancel it.
     token: Option<Arc<dyn CancelToken>>,
 }
 
@@ -135,7 +141,8 @@ impl Coalesced {
         }
     }
 
-    /// The time until which it waits for more clients, unless its siblings are answered before.
+    /// The time until which the request waits for more clients, unless the requests in flight are
+    /// answered earlier.
     fn delay_until(&self, delay: &CommitDelay) -> Option<Now> {
         let is_small = match &self.contents {
             Contents::Batch(batch) => {
@@ -154,7 +161,7 @@ impl Coalesced {
     }
 }
 
-/// Joining copies the runs of a batch, so a long one stays alone.
+/// True if a run gets a batch of its own, because joining would copy it.
 fn is_long(run: &Bytes) -> bool {
     run.len() >= LONG_BATCH_BYTES
 }
@@ -165,7 +172,7 @@ fn of_loop(requesters: &[Requester], io_loop: usize) -> Range<usize> {
     start..requesters.partition_point(|it| it.client.io_loop <= io_loop)
 }
 
-/// A request that the shell has, and whose answer not all loops have taken.
+/// A submitted request whose answer some event loops have yet to take.
 #[derive(Debug)]
 struct Waiting {
     handle: RequestHandle,
@@ -173,12 +180,12 @@ struct Waiting {
     /// The clients of the loops that have not taken their shares.
     requesters: Vec<Requester>,
     reply_to: ReplyTo,
-    /// The length of its writes.
+    /// The length of the request's writes.
     bytes: usize,
 }
 
-/// Requests whose time is over. They are apart from the coalescer, so that no loop waits for it
-/// while they are cancelled.
+/// Requests that have timed out. They are cancelled outside the coalescer, so that no event loop
+/// waits for the coalescer meanwhile.
 #[must_use = "their clients wait"]
 pub struct OverdueRequests(Vec<(RequestHandle, ReplyTo)>);
 
@@ -188,8 +195,8 @@ impl OverdueRequests {
         self.0.is_empty()
     }
 
-    /// Cancels each request, and returns the answers of that. If `cancel` has none, another answer
-    /// is on its way to the inboxes.
+    /// Cancels each request, and returns the resulting answers. If `cancel` returns `None`, another
+    /// answer is on its way to the inboxes.
     pub fn cancel(self, mut cancel: impl FnMut(RequestHandle) -> Option<Answer>) -> Answers {
         let mut answers = Answers::default();
         for (handle, reply_to) in self.0 {
@@ -201,24 +208,24 @@ impl OverdueRequests {
     }
 }
 
-/// A loop whose clients use the coalescer.
+/// An event loop whose clients use the coalescer.
 struct LoopState {
     inbox: Arc<dyn Inbox>,
-    /// By client: the part that holds its latest write. `None` until that is sent.
+    /// For each client: the part that holds its latest write. `None` until that write is submitted.
     latest_writes: Vec<Option<Predecessor>>,
 }
 
-/// Coalesces the requests of the clients of a node's loops.
+/// Coalesces the requests of the clients of a node's event loops.
 pub struct Coalescer {
     loops: Vec<LoopState>,
     /// True if every batch needs boundaries.
     has_boundaries: bool,
     /// The length of all writes without an answer.
     write_bytes: usize,
-    /// Not sent yet.
+    /// The requests that are not submitted yet.
     coalesced: Vec<Coalesced>,
     waiting: BTreeMap<Ticket, Waiting>,
-    /// Those of them that may still time out. Tickets and deadlines grow together.
+    /// The tickets in `waiting` that may still time out. A higher ticket has no earlier deadline.
     timed: BTreeSet<Ticket>,
     next_ticket: Ticket,
     timeout: Duration,
@@ -254,7 +261,8 @@ impl Coalescer {
         self.loops.len() - 1
     }
 
-    /// Lets a request wait behind a single client, so that the few of a simulated node meet delays.
+    /// Delays requests even if only one client is in flight, so that the few clients of a simulated
+    /// node meet delays.
     pub fn delay_eagerly(&mut self) {
         self.delay = CommitDelay::new(1);
     }
@@ -270,7 +278,8 @@ impl Coalescer {
         self.waiting.get(&ticket).map_or(0, |waiting| waiting.requesters.len())
     }
 
-    /// Notes the state of the cluster. Only among several groups does a log refuse commands.
+    /// Notes whether every batch needs boundaries. A log refuses single commands only if the
+    /// cluster has several groups.
     pub fn set_cluster(&mut self, store: &Store, level: Level) {
         self.has_boundaries = store.layout_revision() > 0 && level.rules().has_transactions;
     }
@@ -312,7 +321,7 @@ impl Coalescer {
         request: Request,
         token: Option<Arc<dyn CancelToken>>,
     ) {
-        // Other clients share a ReadIndex or a stamping.
+        // Reads and stampings are shared with other clients, so they cannot be cancelled.
         let is_alone =
             token.is_some() && matches!(request, Request::Write(_) | Request::Forwarded(_));
         self.add(requester, request);
@@ -331,8 +340,8 @@ impl Coalescer {
         }
         self.set_latest_write(client, None);
         let (index, at) = if requester.follows {
-            // Other loops may have filled the batch since `may_follow`. Then it exceeds its bounds
-            // by one short run of each loop, for which a frame has space.
+            // Other loops may have filled the batch since `may_follow`. The batch then exceeds its
+            // bounds by one short run of each loop, for which a network frame has space.
             self.unsent_write(client).expect("a write is either sent or not")
         } else {
             let index = self.batch_for(&run, count);
@@ -351,11 +360,10 @@ impl Coalescer {
         requesters.insert(at, requester);
     }
 
-    /// The index of a batch into which this run fits, which may be a new one.
+    /// The index of a batch into which this run fits. Begins a new batch if necessary.
     fn batch_for(&mut self, run: &Bytes, count: usize) -> usize {
-        // Only the latest batch is tried: one that was full before is most likely full still.
-        let is_short =
-            |it: &Coalesced| matches!(&it.contents, Contents::Batch(it) if !it.is_long());
+        // Try only the latest batch: an earlier one was full, and most likely is still.
+        let is_short = |request: &Coalesced| matches!(&request.contents, Contents::Batch(batch) if !batch.is_long());
         let latest = self.coalesced.iter().rposition(is_short);
         if let Some(index) = latest.filter(|index| self.has_capacity(*index, run, count)) {
             return index;
@@ -382,7 +390,7 @@ impl Coalescer {
         })
     }
 
-    /// The part that holds the client's latest write. `None` until that is sent.
+    /// The part that holds the client's latest write. `None` until that write is submitted.
     pub fn latest_write(&self, client: LoopClient) -> Option<Predecessor> {
         self.loops[client.io_loop].latest_writes.get(client.key).copied().flatten()
     }
@@ -395,14 +403,16 @@ impl Coalescer {
         latest_writes[client.key] = write;
     }
 
-    /// Lets the writes of a new client follow a request that another thread has made for it.
+    /// Lets the writes of a client that is new to its loop follow a request that another thread has
+    /// submitted for it.
     pub fn adopt(&mut self, client: LoopClient, request: RequestHandle) {
         if let RequestHandle::Write(id) = request {
             self.set_latest_write(client, Some(Predecessor { seq: id.seq, part: 0 }));
         }
     }
 
-    /// True if this run can follow the client's latest write now. If not, that must be sent first.
+    /// True if this run can follow the client's latest write now. If not, that write must be
+    /// submitted first.
     pub fn may_follow(&self, client: LoopClient, run: &Bytes, count: usize) -> bool {
         self.latest_write(client).is_some()
             || self
@@ -419,13 +429,13 @@ impl Coalescer {
         }
     }
 
-    /// True while no client may send a run ahead.
+    /// True while no client may send a run before its previous one is answered.
     pub fn is_congested(&self) -> bool {
         self.write_bytes >= CONGESTED_BYTES
     }
 
-    /// Notes that a client has left. Its requests go on, but their answers must not reach the next
-    /// client at its place.
+    /// Notes that a client has left. Its requests continue, but their answers must not reach the
+    /// next client that gets the same key.
     pub fn forget(&mut self, client: LoopClient) {
         let unsent = self.coalesced.iter_mut().map(|it| &mut it.requesters);
         let sent = self.waiting.values_mut().map(|it| &mut it.requesters);
@@ -469,8 +479,8 @@ impl Coalescer {
         self.coalesced.iter().any(|request| request.is_due(now, &self.delay))
     }
 
-    /// Sends the coalesced requests that are due. `ask` passes the requests to the shell in one
-    /// turn and returns their handles in the same order.
+    /// Submits the coalesced requests that are due. `ask` passes the requests to the shell in one
+    /// turn, and returns their handles in the same order.
     pub fn ask(
         &mut self,
         now: Now,
@@ -509,8 +519,8 @@ impl Coalescer {
             let waiting = move |handle| Waiting { handle, class, requesters, reply_to, bytes };
             sent.push((waiting, has_boundaries));
         }
-        // Answers may be in the inboxes before `ask` returns. Nothing is lost: a loop needs the
-        // coalescer to take one, and that knows their tickets by then.
+        // Answers may be in the inboxes before `ask` returns. None is lost: a loop needs the
+        // coalescer to take an answer, and by then the coalescer knows the tickets.
         let handles = ask(requests);
         debug_assert_eq!(handles.len(), sent.len());
         for (handle, (waiting, has_boundaries)) in handles.into_iter().zip(sent) {
@@ -539,7 +549,7 @@ impl Coalescer {
     }
 
     /// Takes an answer from the inbox of a loop. `None` if the loop has had another answer to that
-    /// request, as a cancelled read may.
+    /// request, which happens for a cancelled read.
     pub fn answered(
         &mut self,
         io_loop: usize,
@@ -566,7 +576,7 @@ impl Coalescer {
         Some(SharedAnswer { requesters, answer })
     }
 
-    /// Takes the requests whose time is over at `now`.
+    /// Takes the requests that have timed out at `now`.
     pub fn take_overdue(&mut self, now: Now) -> OverdueRequests {
         let mut overdue = Vec::new();
         while let Some(waiting) = self.oldest_timed().filter(|it| it.reply_to.deadline <= now) {

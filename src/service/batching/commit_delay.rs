@@ -1,38 +1,42 @@
-//! Group commit: a small request waits for more clients while many others are under way.
+//! Group commit: a small request waits for more clients while many other clients, its *siblings*,
+//! are in flight.
 //!
-//! An entry, or a round of reads, costs the nodes as much as several commands in it. Clients whose
-//! requests arrive one by one would get an entry for every few of them. So the next request waits
-//! for the answer to the earlier ones, as in Nagle's algorithm. That delays it little, because it
+//! A log entry, or a read round, costs the nodes as much as several commands in it. If requests
+//! arrive one by one, every few of them would get an entry. So the next request waits for the
+//! answer to the earlier ones, as in Nagle's algorithm. That delays the request little, because it
 //! would wait for their sync or their round anyway. The two bounds are PostgreSQL's
-//! `commit_siblings` and `commit_delay`: few clients never wait, and none waits long.
+//! `commit_siblings` and `commit_delay`: a few clients never wait, and no client waits long.
 //!
-//! A request waits before the shell has it. So it takes effect later, and nothing else changes.
+//! A request waits before it is submitted to Raft. So it takes effect later, and nothing else
+//! changes.
 
 use std::time::Duration;
 
 use nodesync_base::clock::Now;
 
-/// A request waits while at least this many clients are under way.
+/// A small request waits while at least this many clients are in flight.
 pub const SIBLINGS_MIN: usize = 16;
 
-/// It waits at most until this time after the latest request that has not passed a delay.
+/// The longest delay. It counts from the latest request that was sent while no delay was running.
 pub const DELAY_MAX: Duration = Duration::from_millis(2);
 
-/// With this many times as many clients under way, the node has a crowd, …
+/// With this many times `siblings_min` clients in flight, the node is crowded.
 const CROWD_FACTOR: usize = 2;
 
-/// … which it expects to stay for this long. Meanwhile a request waits for a single sibling too.
-/// Otherwise each loop would send its first returning clients in a small entry of their own.
+/// A crowd is expected to stay for this long. Meanwhile a request waits even for a single sibling.
+/// Otherwise each event loop would send its first returning clients in a small entry of their own.
 const CROWD_STAYS: Duration = Duration::from_millis(20);
 
-/// The requests that wait for each other.
+/// A kind of request. A request waits only for requests of its own kind.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DelayClass {
+    /// Batches for the log.
     Writes,
+    /// Rounds of ReadIndex.
     Reads,
 }
 
-/// The clients that are under way in one class.
+/// The clients that are in flight in one class.
 #[derive(Clone, Copy, Debug, Default)]
 struct Siblings {
     clients: usize,
@@ -48,17 +52,18 @@ pub struct CommitDelay {
 }
 
 impl CommitDelay {
-    /// Requests wait while at least `siblings_min` clients are under way.
+    /// A delay that holds requests back while at least `siblings_min` clients are in flight.
     pub fn new(siblings_min: usize) -> CommitDelay {
         CommitDelay { classes: Default::default(), siblings_min }
     }
 
-    /// Notes a request of this many clients.
+    /// Notes that a request of this many clients was sent.
     pub fn sent(&mut self, class: DelayClass, now: Now, clients: usize) {
         let is_delaying = self.until(class).is_some_and(|until| now < until);
         let siblings = &mut self.classes[class as usize];
         siblings.clients += clients;
-        // Large requests pass a running delay. If they renewed it, a small one could wait for ever.
+        // Large requests bypass a running delay. If they renewed it, a small request could wait for
+        // ever.
         if !is_delaying {
             siblings.sent_at = now;
         }

@@ -1,30 +1,33 @@
-//! Whether a loop looks for more requests before it sends those that it has.
+//! Decides whether an event loop polls its sockets again before it submits the requests that it has
+//! read.
 //!
-//! An entry costs three nodes a sync and several wake-ups, and a round of reads two messages each
-//! way, however few clients they serve. While a loop reads from some clients, others send. So it
-//! looks again as long as that pays. It never waits for a request: a single client loses no time.
+//! A log entry costs three nodes a sync and several wake-ups, and a read round two messages each
+//! way, however few clients they serve. While a loop reads from some clients, more clients send. So
+//! the loop polls again as long as each poll brings more clients. It never blocks for a request, so
+//! a single client loses no time.
 //!
-//! To the replica this is a loop that wakes up late, as those of the simulator do by chance.
+//! To the replica this looks like a loop that wakes up late, as the simulator's loops do at random.
 
-/// Another look follows one that has brought this many clients.
+/// The loop polls again if its latest poll has brought at least this many clients.
 const GAIN_MIN: usize = 2;
 
-/// The most further looks. They bound the delay of the first client.
+/// The most further polls. This bounds the delay of the first client.
 const LOOKS_MAX: usize = 8;
 
-/// From this many clients on, each one's share of an entry is too small to be worth a delay.
+/// From this many clients on, each client's share of an entry's cost is too small to be worth a
+/// delay.
 const CLIENTS_MAX: usize = 64;
 
-/// The looks of a loop since it last sent requests.
+/// The polls of an event loop since it last submitted requests.
 #[derive(Debug, Default)]
 pub struct Gathering {
     looks: usize,
-    /// The number of clients with a request after the latest look.
+    /// The number of clients with a request after the latest poll.
     clients: usize,
 }
 
 impl Gathering {
-    /// True if the loop should look again, now that this many `clients` have a request.
+    /// True if the loop should poll again, given that this many `clients` have a request.
     pub fn goes_on(&mut self, clients: usize) -> bool {
         let pays = (self.clients + GAIN_MIN..CLIENTS_MAX).contains(&clients);
         let goes_on = pays && self.looks < LOOKS_MAX;
@@ -37,7 +40,7 @@ impl Gathering {
 mod tests {
     use super::*;
 
-    /// The number of clients that are sent together, if each look brings so many.
+    /// The sizes of the submitted groups of clients, if each poll brings the next of `gains`.
     fn sent(gains: impl IntoIterator<Item = usize>) -> Vec<usize> {
         let (mut gathering, mut clients, mut sent) = (Gathering::default(), 0, Vec::new());
         for gain in gains {

@@ -1,8 +1,10 @@
-//! The wait of cold values for working memory, where their request cannot begin again.
+//! Loading a *cold* value from disk needs working memory, the node's bounded pool for requests and
+//! replies. Some loads cannot be refused and retried when the pool is full: a write needs its
+//! values, and so does a reply whose writes are done already.
 //!
-//! A write needs its values, and so does a reply beside writes that are done. Such a load waits in
-//! the pool's queue for half of its time-out. Then it takes any memory that the process has,
-//! because clients that do not read may keep the budget for ever.
+//! Such a load waits in the pool's queue for half of its time-out. Then it exceeds the pool's
+//! budget and takes any memory that the process has, because clients that do not read their replies
+//! may hold the budget for ever.
 
 use std::task::Waker;
 use std::time::Duration;
@@ -11,8 +13,8 @@ use nodesync_base::clock::Now;
 use nodesync_base::types::{Consumer, QueuePlace, Reserved, Shortage};
 use nodesync_store::Store;
 
-/// The wait of loads that follow each other. They share one deadline, because a reply may have
-/// thousands of them.
+/// The wait of consecutive loads for memory. They share one deadline, because a reply may need
+/// thousands of loads.
 #[derive(Debug, Default)]
 pub struct LoadWait {
     /// Set during a shortage.
@@ -24,6 +26,7 @@ pub struct LoadWait {
 /// The result of [`LoadWait::poll`].
 #[derive(Debug)]
 pub enum LoadAdmission {
+    /// The load may begin, with this memory.
     Granted(Reserved),
     /// Poll again when woken, at the latest at this time.
     Waiting(Now),
@@ -32,7 +35,7 @@ pub enum LoadAdmission {
 }
 
 impl LoadWait {
-    /// Reserves the memory of a load, or gives it a place in the queue.
+    /// Reserves the memory of a load, or puts the load into the pool's queue.
     pub fn poll(
         &mut self,
         store: &Store,
@@ -44,7 +47,7 @@ impl LoadWait {
     ) -> LoadAdmission {
         let shortage = match store.memory.admit_load(bytes, true) {
             Ok(reserved) => {
-                // A short load passes in any case, so it does not show that the shortage is over.
+                // A short load always passes, so it does not show that the shortage is over.
                 if reserved.bytes() > 0 {
                     *self = LoadWait::default();
                 }
@@ -54,9 +57,10 @@ impl LoadWait {
             Err(shortage) => shortage,
         };
         let memory = store.working_memory();
-        // A deadline that has passed long ago is that of an earlier shortage.
+        // A deadline that has passed long ago belongs to an earlier shortage.
         self.deadline.take_if(|deadline| now.since(*deadline) >= timeout);
-        // The loads that follow a forced one wait only for the process, not for the budget again.
+        // After a forced load, later loads wait only for the process's memory, not for the budget
+        // again.
         let follows_forced = self.forced_at.is_some_and(|at| now.since(at) < timeout);
         let wait_max = if follows_forced { timeout / 2 } else { timeout };
         let deadline = *self.deadline.get_or_insert(now + wait_max);

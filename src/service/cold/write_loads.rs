@@ -1,7 +1,10 @@
-//! Loads the cold values of a write before it is proposed.
+//! Loads the *cold* values of a write (those that tiering has moved to disk) before the write is
+//! proposed.
 //!
-//! All clients wait while the apply thread reads the disk, and it cannot skip a write whose value
-//! is damaged. Before the proposal only one client waits, and that client can get an error.
+//! All clients wait while the apply thread reads the disk, and that thread cannot skip a write
+//! whose value is damaged. Before the proposal only one client waits, and that client can get an
+//! error. So reader threads load the values first. A command whose value stays damaged is
+//! *withheld*: a placeholder that does nothing takes its place in the proposal.
 
 use std::ops::Range;
 use std::task::Waker;
@@ -16,7 +19,7 @@ use nodesync_store::{Loads, Pending, ReaderJob, Store};
 use crate::cold::load_wait::{LoadAdmission, LoadWait};
 use crate::forwarding::forwarded::with_bytes;
 
-/// The most readers that share the commands of one request.
+/// The most reader threads that share the loads of one request.
 const JOBS_MAX: usize = 8;
 
 /// The longest wait of a write for working memory.
@@ -52,13 +55,13 @@ pub struct WriteLoads {
     /// The working memory of the jobs.
     reserved: Reserved,
     memory_wait: LoadWait,
-    /// True while the next attempt waits for that memory, and may come before `retry_at`.
+    /// True while the next attempt waits for memory, and so may begin before `retry_at`.
     awaits_memory: bool,
-    /// The writer finds these values, for as long as they are kept.
+    /// The loaded values. The apply thread finds them in memory for as long as they are kept here.
     loaded: Vec<Loads>,
     retry_at: Option<Now>,
     repair: RepairWait,
-    /// True if a job may scan for any time.
+    /// True if a job may scan for an unbounded time.
     is_long: bool,
     waits_since: Option<Now>,
     /// The positions of the outcomes of the commands that were not proposed.
@@ -67,7 +70,7 @@ pub struct WriteLoads {
 
 /// The result of [`WriteLoads::poll`].
 pub enum Loading {
-    /// The readers work, and wake the owner of their jobs.
+    /// The reader threads are loading, and will wake the owner of their jobs.
     Running,
     /// Poll again when woken, at the latest at this time.
     Paused(Now),
@@ -76,8 +79,8 @@ pub enum Loading {
 }
 
 impl WriteLoads {
-    /// The loads of these encoded commands, which the first poll begins. `None` if their values
-    /// are resident.
+    /// Plans the loads of these encoded commands; the first poll begins them. `None` if all values
+    /// are in memory.
     pub fn plan(store: &Store, commands: &Bytes) -> Option<Box<WriteLoads>> {
         Some(Box::new(WriteLoads {
             first_plan: Some(store.plan_loads(commands)?),
@@ -87,7 +90,8 @@ impl WriteLoads {
         }))
     }
 
-    /// Withholds a command with a damaged value at once, because other clients share the request.
+    /// Makes a damaged value fail its command at once, without waiting for repair, because other
+    /// clients share the request.
     pub fn skip_repair_wait(&mut self) {
         self.repair.until = Some(Now(0));
     }
@@ -107,12 +111,13 @@ impl WriteLoads {
         jobs.into_iter().for_each(submit);
     }
 
-    /// The time of its next poll. `None` while the readers work.
+    /// The time of the next poll. `None` while the reader threads work.
     pub fn next_at(&self) -> Option<Now> {
         self.retry_at.or_else(|| self.jobs.iter().all(Pending::is_ready).then_some(Now(0)))
     }
 
-    /// Continues until it is ready. `place` and `waker` serve its wait for working memory.
+    /// Advances the loads. `place` and `waker` serve the wait for working memory, and `submit`
+    /// takes jobs for the reader threads.
     pub fn poll(
         &mut self,
         now: Now,
@@ -130,7 +135,7 @@ impl WriteLoads {
             match self.memory_wait.poll(store, bytes, now, MEMORY_WAIT_MAX, place, waker) {
                 LoadAdmission::Granted(reserved) => self.submit(plan, reserved, submit),
                 LoadAdmission::Waiting(until) => self.retry_at = Some(until),
-                // No refusal, because this write may be the one that frees memory.
+                // Never refuse: this write may be the one that frees memory.
                 LoadAdmission::Overdue => {
                     self.submit(plan, store.working_memory().force(Consumer::Load, bytes), submit);
                 }
@@ -175,7 +180,7 @@ impl WriteLoads {
         if self.is_long { now } else { *self.waits_since.get_or_insert(now) }
     }
 
-    /// True if the proposal lacks a command.
+    /// True if a command was withheld from the proposal.
     pub fn has_withheld(&self) -> bool {
         !self.withheld.is_empty()
     }
@@ -190,7 +195,7 @@ impl WriteLoads {
     }
 }
 
-/// The commands of a batch, each with its bytes and with whether `damaged` has its number.
+/// The commands of a batch, each with its bytes and with whether its number is in `damaged`.
 pub fn with_damage(
     batch: &[u8],
     damaged: Vec<Range<usize>>,
@@ -204,7 +209,7 @@ pub fn with_damage(
 pub fn put_placeholder(command: &Command<'_>, out: &mut Vec<u8>) {
     let mut key = None;
     command.for_each_key(&mut |named| key = Some(named));
-    // No record has version 0.
+    // Watch the key for version 0, which no record has, so that the transaction always aborts.
     let watched = Vec::from_iter(key.map(|key| (key, KeyState::Present(Version::default()))));
     Command::Exec(Exec { watched, commands: &[] }).encode(out);
 }

@@ -1,4 +1,5 @@
-//! When a new leader asks clients of StackExchange.Redis to read the roles of the nodes again.
+//! Decides when a new leader asks clients of StackExchange.Redis to read the roles of the nodes
+//! again.
 //!
 //! That client writes only to a master, and reads a node's role when it connects and then once a
 //! minute. A node that returns is a follower at first, and an election closes no connection. So
@@ -9,14 +10,14 @@ use std::time::Duration;
 use nodesync_base::clock::Now;
 use nodesync_base::types::Term;
 
-/// The seconds from an election to each reminder. One is not enough: the client ignores it while
-/// it waits for a dead node, which takes its `connectTimeout`, by default 5 s.
+/// The seconds from an election to each reminder. One reminder is not enough: the client ignores it
+/// while it waits for a dead node, which takes its `connectTimeout`, by default 5 s.
 const DELAYS_SECONDS: [u64; 6] = [0, 1, 3, 6, 11, 16];
 
 /// The reminders of one node.
 #[derive(Debug, Default)]
 pub struct RoleReminders {
-    /// The latest term that this node has led, and the time at which it began to.
+    /// The latest term that this node has led, and the time at which it became the leader.
     elected: Option<(Term, Now)>,
     /// The number of delays that have passed since then.
     passed: usize,

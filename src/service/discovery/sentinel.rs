@@ -1,10 +1,11 @@
-//! The decisions of a node as a Redis Sentinel: which master it names, when it announces a change,
+//! Many Redis clients find their master by asking a Sentinel, so each node answers as one, and
+//! names the Raft leader as the master. This file decides when a node announces a change of master,
 //! and which clients it disconnects.
 //!
 //! A former leader serves its clients like any follower, so a failover closes no connection. But a
-//! node that is cut off from the majority can only refuse. Clients of Sentinel ask for the master
-//! again only after a lost connection, and a subscriber or a blocked pop would wait for ever. So
-//! this node closes their connections, as Redis Sentinel does at a demoted master.
+//! node that is cut off from the majority can only refuse. Sentinel clients ask for the master
+//! again only after a lost connection, so a subscriber or a blocked pop would wait for ever. The
+//! node therefore closes their connections, as Redis Sentinel does at a demoted master.
 //!
 //! A connection does not show how its client has found the node, and the client may have asked
 //! another node. So the nodes tell each other which hosts use Sentinel ([`SentinelHosts`]).
@@ -16,7 +17,7 @@ use std::time::Duration;
 use nodesync_base::clock::Now;
 use nodesync_base::types::{NodeId, Term};
 
-/// How long a question for the master waits for the end of an election. Without this wait,
+/// How long a request for the master's address waits for the end of an election. Without this wait,
 /// node-redis sleeps for a second, and Predis drops one sentinel after the other from its list.
 pub const ELECTION_WAIT_MAX: Duration = Duration::from_secs(1);
 
@@ -27,23 +28,23 @@ const LEADERLESS_TIMEOUTS: u32 = 10;
 /// The most hosts that a node remembers.
 const HOSTS_MAX: usize = 16_384;
 
-/// A note to the peers may be lost, so it is repeated for a question after this time.
+/// A note to the peers may be lost, so it is sent again if the host asks again after this time.
 const REPEAT_AFTER: Duration = Duration::from_secs(1);
 
-/// What a node does about its master.
+/// An action that a node takes when its master changes or is missing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum MasterChange {
-    /// It has its first master, or a new one: `+switch-master`.
+    /// Announce the first master, or a new one: `+switch-master`.
     Switched,
-    /// It has had no master for an election timeout: `+sdown`.
+    /// Announce that there was no master for an election timeout: `+sdown`.
     Down,
-    /// The same master is back: `-sdown`.
+    /// Announce that the same master is back: `-sdown`.
     Back,
-    /// It closes the connections of the hosts that use Sentinel.
+    /// Close the connections of the hosts that use Sentinel.
     Disconnect,
 }
 
-/// Follows the master of one node.
+/// Tracks which master one node knows, and for how long it has known none.
 #[derive(Debug, Default)]
 pub struct MasterWatch {
     /// The latest master.
@@ -88,8 +89,8 @@ impl MasterWatch {
         let (outage, change) = match self.outage {
             // By now the majority has elected its leader, so a client that asks there finds it.
             Outage::None if lasted >= election_timeout => (Outage::Announced, MasterChange::Down),
-            // Once more, for clients that a slow node has still sent here. Not continually: tools
-            // on the same hosts must be able to look at this node.
+            // Disconnect once more, for clients that a slow node has still sent here. Then stop:
+            // admin tools on the same hosts must be able to inspect this node.
             Outage::Announced | Outage::Disconnected if is_long => {
                 (Outage::DisconnectedAgain, MasterChange::Disconnect)
             }
@@ -115,7 +116,7 @@ impl MasterWatch {
 /// The ports on which a member is a Sentinel. By default that is its main port alone.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct SentinelPorts {
-    /// Its `--sentinel-port`, as clients reach it.
+    /// The member's `--sentinel-port`, as clients reach it.
     pub second: Option<u16>,
     /// True with `--sentinel-on-main-port no`.
     pub is_main_off: bool,
@@ -152,7 +153,7 @@ pub struct SentinelHosts {
 }
 
 impl SentinelHosts {
-    /// Records a question of a host at this node. True if the peers must be told.
+    /// Records that a host has asked this node. True if the peers must be told.
     pub fn asked(&mut self, host: IpAddr, now: Now, term: Term) -> bool {
         // The leader of a new term may have restarted, and have forgotten the host.
         let is_told = |(at, told): &(Now, _)| *told == Some(term) && now.since(*at) < REPEAT_AFTER;

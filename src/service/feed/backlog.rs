@@ -49,11 +49,9 @@ impl Backlog {
 
     /// Moves the changes of the oldest entry to `old`. False if the backlog is empty.
     pub fn drop_entry(&mut self, old: &mut Vec<Change>) -> bool {
-        let Some(index) = self.changes.front().map(|change| change.index) else { return false };
-        let count = self.changes.iter().take_while(|change| change.index == index).count();
-        self.bytes -= self.changes.range(..count).map(Change::bytes).sum::<usize>();
+        let Some((index, bytes)) = move_oldest_entry(&mut self.changes, old) else { return false };
+        self.bytes -= bytes;
         self.oldest = index;
-        old.extend(self.changes.drain(..count));
         true
     }
 
@@ -61,4 +59,17 @@ impl Backlog {
     pub fn into_changes(self) -> VecDeque<Change> {
         self.changes
     }
+}
+
+/// Moves the changes of the oldest entry to `old`, and returns that entry's index and memory. An
+/// entry goes as a whole, because its changes are only useful together.
+pub fn move_oldest_entry(
+    changes: &mut VecDeque<Change>,
+    old: &mut Vec<Change>,
+) -> Option<(Index, usize)> {
+    let index = changes.front()?.index;
+    let count = changes.iter().take_while(|change| change.index == index).count();
+    let bytes = changes.range(..count).map(Change::bytes).sum();
+    old.extend(changes.drain(..count));
+    Some((index, bytes))
 }

@@ -43,8 +43,18 @@ pub struct ReplicaStream {
     at: u64,
     /// True once the commands of that first change have included an XDEL.
     has_deleted: bool,
-    open: Option<Option<Database>>,
+    multi: MultiState,
     renames: Renames,
+}
+
+/// Whether the stream is between a MULTI and its EXEC.
+#[derive(Debug, PartialEq, Eq)]
+enum MultiState {
+    Closed,
+    Open {
+        /// The database of the transaction's latest SELECT.
+        selected: Option<Database>,
+    },
 }
 
 impl ReplicaStream {
@@ -60,7 +70,7 @@ impl ReplicaStream {
             page_end: start.index,
             at: 0,
             has_deleted: false,
-            open: None,
+            multi: MultiState::Closed,
             renames: Renames::default(),
         }
     }
@@ -105,15 +115,15 @@ impl ReplicaStream {
         while self.offset < end
             && let Some(change) = self.page.pop_front()
         {
-            if self.open.is_none() {
-                self.open = Some(None);
+            if self.multi == MultiState::Closed {
+                self.multi = MultiState::Open { selected: None };
                 self.put([&b"MULTI"[..]], out);
             }
             self.at = self.write_change(&change, out)?.unwrap_or(0);
             if self.at > 0 {
                 self.page.push_front(change);
             } else if self.page.front().is_none_or(|next| next.index != change.index) {
-                self.open = None;
+                self.multi = MultiState::Closed;
                 self.put([&b"EXEC"[..]], out);
             }
         }
@@ -249,7 +259,9 @@ impl ReplicaStream {
     /// Appends a SELECT if needed. Each transaction selects anew, so its bytes do not depend on
     /// earlier ones.
     fn select(&mut self, database: Database, out: &mut Vec<u8>) {
-        if self.open.as_mut().is_some_and(|it| it.replace(database) != Some(database)) {
+        if let MultiState::Open { selected } = &mut self.multi
+            && selected.replace(database) != Some(database)
+        {
             self.put([&b"SELECT"[..], database.0.to_string().as_bytes()], out);
         }
     }

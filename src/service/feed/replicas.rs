@@ -104,9 +104,17 @@ pub struct RedisReplicas {
     /// The time and the reason of the latest failure, unless a link has begun since then.
     error: Option<(Now, String)>,
     /// The pause after a full copy that the node has failed to write.
-    back_off: Option<(Format, Now, String)>,
+    back_off: Option<BackOff>,
     unloaded: Option<UnloadedCopies>,
     news: Option<ReplicaNews>,
+}
+
+/// No full copy in this RDB format is tried before a time, because the latest one has failed.
+#[derive(Debug)]
+struct BackOff {
+    format: Format,
+    until: Now,
+    reason: String,
 }
 
 /// Consecutive full copies after which a replica has left without an acknowledgement. Redis 6.2
@@ -172,10 +180,10 @@ impl RedisReplicas {
 
     /// The reason why a replica was just refused or dropped, unless a link has begun since then.
     pub fn error(&self, now: Now) -> Option<String> {
-        let latest = self.error.as_ref().filter(|it| now < it.0 + ERROR_KEPT);
+        let latest = self.error.as_ref().filter(|(at, _)| now < *at + ERROR_KEPT);
         // The beginning of yet another copy does not end this reason.
         let unloaded = self.unloaded.as_ref().filter(|it| now < it.retry_at + ERROR_KEPT);
-        latest.map(|it| it.1.clone()).or_else(|| unloaded?.reason())
+        latest.map(|(_, reason)| reason.clone()).or_else(|| unloaded?.reason())
     }
 
     /// The event of the latest call, if it had one.
@@ -208,7 +216,7 @@ impl RedisReplicas {
     pub(crate) fn checkpoint(&self, asked: &Psync) -> Option<Checkpoint> {
         let from = asked.from.as_ref()?;
         let (_, history) =
-            self.histories.iter().find(|it| self.replication_id(*it.0) == from.id)?;
+            self.histories.iter().find(|(id, _)| self.replication_id(**id) == from.id)?;
         // The replica may have been replaced by an older Redis, which reads another format.
         let is_its_own = history.format == asked.format && from.offset <= history.link.offset;
         let mut checkpoints = history.checkpoints.iter().rev().filter(|_| is_its_own);
@@ -346,15 +354,20 @@ impl RedisReplicas {
     /// Notes that a full copy in this format has failed, after an attempt of this length.
     pub(crate) fn back_off(&mut self, format: Format, now: Now, took: Duration, reason: &str) {
         let pause = (took * BACK_OFF_FACTOR).min(BACK_OFF_MAX);
-        self.back_off = Some((format, now + pause, reason.into()));
+        self.back_off = Some(BackOff { format, until: now + pause, reason: reason.into() });
     }
 
     /// The reason why this replica gets no full copy yet: the node has just failed to write one, or
     /// the replica to load one.
     pub(crate) fn recent_failure(&self, asked: &Psync, now: Now) -> Option<String> {
-        let failed = self.back_off.as_ref().filter(|it| it.0 == asked.format && now < it.1);
+        let failed = self
+            .back_off
+            .as_ref()
+            .filter(|pause| pause.format == asked.format && now < pause.until);
         let unloaded = self.unloaded.as_ref().filter(|it| it.port == asked.port);
-        failed.map(|it| it.2.clone()).or_else(|| unloaded.filter(|it| now < it.retry_at)?.reason())
+        failed
+            .map(|pause| pause.reason.clone())
+            .or_else(|| unloaded.filter(|it| now < it.retry_at)?.reason())
     }
 }
 

@@ -1,5 +1,7 @@
-//! Requests that a node forwards to the groups that own their keys. The driver and the shell make
-//! them, and [`Groups`](crate::groups::Groups) carries them out.
+//! A cluster may have several Raft groups, each of which owns some hash slots, and a client may
+//! send any command to any node. A request that the node's own group cannot serve is *forwarded*.
+//! This file defines those requests, and decodes each command once to find the groups that it must
+//! reach. The connection and the shell make the requests, and the crate `groups` carries them out.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -18,13 +20,14 @@ use nodesync_store::{Verdict, slots_of_range, verdict};
 use crate::completion::ReplyTo;
 use crate::forwarding::rendering::Rendering;
 
-/// A client's request that its own group may not serve. It always gets an
-/// [`Answer`](super::Answer), so it cannot be cancelled.
+/// A client's request that its own group may be unable to serve. It always gets an
+/// [`Answer`](super::Answer), so it cannot be cancelled. Each variant names its kind of answer
+/// after the arrow.
 #[derive(Debug)]
 pub enum ForwardedRequest {
-    /// A run with a write → `Outcomes`.
+    /// Consecutive commands, of which at least one writes → `Outcomes`.
     Write(Vec<RoutedCommand>),
-    /// Reads → `Outcomes` of the first ones, at least of one.
+    /// Reads → `Outcomes` of the first few reads, at least of one.
     Read {
         /// The reads.
         commands: Vec<RoutedCommand>,
@@ -33,18 +36,20 @@ pub enum ForwardedRequest {
     },
     /// Eventual writes, which become strong ones → `Stamped`.
     Stamp(Vec<Write>),
-    /// The outcomes of this entry, of which some are `Elsewhere` → `Outcomes`.
+    /// The outcomes of the entry with this index. The commands with the outcome `Elsewhere` must
+    /// still be done → `Outcomes`.
     Rest(Vec<Outcome>, Index),
     /// A `Write` or a `Rest` with eventual commands at these positions → `Outcomes` of its first
-    /// commands. The others are not done.
+    /// commands. The later commands are not done.
     Piggybacked(Box<ForwardedRequest>, Vec<usize>),
-    /// Scripts → `Job`.
+    /// A job with scripts → `Job`.
     Job(Box<Job>),
     /// A listener's request → `Reply`.
     Listen(Box<ListenRequest>),
-    /// A command of search → `Shares`, or `Reply`.
+    /// A search command → `Shares`, or `Reply`.
     Search(Arc<SearchCall>),
-    /// The next window of a remote reply → `Reply`: a bulk string, or `OK` after the last one.
+    /// The next part of a long reply that another group keeps → `Reply`: a bulk string, or `OK`
+    /// after the last part.
     Window(ReplyId, Protocol),
 }
 
@@ -60,7 +65,7 @@ pub enum ListenRequest {
         /// The time of the reply if there is no change until then.
         until: Now,
     },
-    /// This reply follows once the node gets the keyspace notifications of all groups.
+    /// Send this reply once the node gets the keyspace notifications of all groups.
     Notifications(Reply),
     /// PUBSUB.
     Subscribers(SubscribersQuery),
@@ -73,7 +78,7 @@ pub struct ChangesQuery {
     pub database: Database,
     /// The glob that keys must match.
     pub pattern: Option<Value>,
-    /// True for commands that repeat the changes, instead of values.
+    /// True for commands that replay the changes, instead of values.
     pub in_commands: bool,
     /// The number of changes to look through in each group.
     pub count: u32,
@@ -97,7 +102,7 @@ byte_form!(enum SubscribersQuery {
 });
 
 impl SubscribersQuery {
-    /// The query of a question, if that is one of PUBSUB.
+    /// The query for a node request, if that is a subcommand of PUBSUB.
     pub fn of(question: &NodeRequest) -> Option<SubscribersQuery> {
         Some(match question {
             NodeRequest::ActiveChannels { kind, pattern } => SubscribersQuery::Matching {
@@ -130,45 +135,56 @@ impl SubscribersQuery {
     }
 }
 
-/// Takes requests to [`Groups`](crate::groups::Groups), from any thread.
+/// Takes requests to the router in the crate `groups`, from any thread.
 pub trait Forwarder: fmt::Debug + Send + Sync {
-    /// Takes a request. It must not block: the caller holds the core's lock.
+    /// Takes a request. Must not block: the caller holds the shell's lock.
     fn forward(&self, request: ForwardedRequest, reply_to: ReplyTo);
 }
 
 /// An encoded command with the facts that route it, so that no round of a fan-out decodes it again.
 #[derive(Debug)]
 pub struct RoutedCommand {
+    /// The encoded command.
     pub bytes: Bytes,
+    /// True if the command writes.
     pub is_write: bool,
+    /// True for a read that may take long.
     pub is_long_read: bool,
+    /// True if the command publishes Pub/Sub messages.
     pub has_messages: bool,
+    /// The groups that the command must reach.
     pub target: Target,
+    /// Whether the owner may encode the reply itself.
     pub rendering: Rendering,
 }
 
 /// The groups that a command must reach.
 #[derive(Debug)]
 pub enum Target {
-    /// The owners of its keys. A command without keys stays in this group.
+    /// The owners of the command's keys. A command without keys stays in this group.
     Keys {
+        /// The slot of the first key, if there is a key.
         first_slot: Option<u16>,
-        /// Mostly empty, which saves an allocation.
+        /// The slots of further keys that differ from `first_slot`. Mostly empty, which saves an
+        /// allocation.
         other_slots: Vec<u16>,
-        /// True if it also uses keys that it does not name, as SORT BY does.
+        /// True if the command also uses keys that it does not name, as SORT BY does.
         concerns_all_keys: bool,
     },
-    /// The owners of these slots, one after the other. The outcome is that of no slots.
+    /// The owners of these slots, one after the other. The `Outcome` is the result for no slots,
+    /// such as 0 for DBSIZE.
     Slots(SlotSet, Outcome),
     /// The group that keeps the users, the eviction policies and the catalog.
     MetadataGroup,
     /// The group that is to leave the cluster.
     Leaver(GroupId),
-    /// This group: an undrained eventual write, which later commands must see. It has no outcome.
+    /// This group: the command merges an eventual write into the log, so that later commands see
+    /// it. It has no outcome.
     Merge,
 }
 
 impl RoutedCommand {
+    /// Finds the route of a command, whose encoded form is `bytes`.
     pub fn new(command: &Command<'_>, bytes: Bytes) -> RoutedCommand {
         let is_write = command.is_write();
         RoutedCommand {
@@ -185,7 +201,8 @@ impl RoutedCommand {
     pub fn set_renderings(commands: &mut [RoutedCommand], all: impl Iterator<Item = Rendering>) {
         let answered = commands.iter_mut().filter(|it| !matches!(it.target, Target::Merge));
         for (command, rendering) in answered.zip(all) {
-            // This node joins the outcomes of the other commands from several groups.
+            // A command with another target gets no rendering: this node joins its outcomes from
+            // several groups.
             if matches!(command.target, Target::Keys { .. }) {
                 command.rendering = rendering;
             }
@@ -210,11 +227,11 @@ impl RoutedCommand {
         }
     }
 
-    /// Decodes a batch that must be forwarded. `None` if the group with this layout serves all of
-    /// its commands: then nothing is allocated.
+    /// Decodes a batch that must be forwarded. `None` if the group with this layout serves all its
+    /// commands; that case allocates nothing.
     pub fn unless_served(layout: &Layout, batch: &Bytes) -> Option<Vec<RoutedCommand>> {
         let mut rest = with_bytes(batch).enumerate();
-        // The owner of all slots may have only a copy of the catalog.
+        // Even the owner of all slots may have only a copy of the catalog of indexes.
         let (served, first) = rest.find(|(_, (it, _))| {
             verdict(layout, it) != Verdict::Here || it.drops_indexes() && !layout.keeps_metadata()
         })?;

@@ -1,23 +1,26 @@
-//! The plan for a pipeline across groups: how many of its next steps travel together, and how.
+//! A pipeline may have commands for several Raft groups, and they must take effect in order. The
+//! planner decides how many of the next *steps* travel together, and whether as a *call* to one
+//! group or as a transaction across groups.
 //!
-//! Two logs have no common order, so a pipeline needs one call, and one commit, for each change of
-//! the group. A transaction takes two commits however often the group changes, but it can conflict.
-//! Plain commands for one group therefore go as a call, which has no read set.
+//! Two logs have no common order, so calls need one commit for each change of group. A transaction
+//! takes two commits however often the group changes, but it can conflict. Plain commands for one
+//! group therefore go as a call, which has no read set.
 //!
-//! The plan rests on hints and decides nothing. A group sends back the steps that it cannot do, and
-//! the rest of the pipeline gets a new plan.
+//! The plan rests on hints about owners, and safety does not depend on it. A group sends back the
+//! steps that it cannot execute, and the rest of the pipeline gets a new plan.
 
 pub mod jobs;
 
 use nodesync_base::types::GroupId;
 
-/// From this many changes of the group on, a transaction is cheaper than calls.
+/// From this many changes of group on, a transaction is cheaper than calls.
 const SWITCHES_MIN: usize = 3;
 
-/// The most steps that are staged together. A conflict on any of their keys repeats all of them.
+/// The most steps that are *staged* together: executed before the log gets them. A conflict on any
+/// of their keys repeats all of them.
 const STEPS_MAX: usize = 1_000;
 
-/// The bound on staged steps if one is a script: they all occupy the interpreter then.
+/// The most staged steps if one is a script, because they all occupy the interpreter then.
 const STEPS_WITH_SCRIPTS_MAX: usize = 256;
 
 /// The most scripts among staged steps. In a transaction each may need round trips of its own.
@@ -26,10 +29,12 @@ pub const SCRIPTS_MAX: usize = 64;
 /// The most bytes of staged steps, with the texts of their scripts.
 pub const BYTES_MAX: usize = 1 << 20;
 
-/// A command, a script, an EXEC or a message, as far as the plan depends on it.
+/// A command, a script, an EXEC or a Pub/Sub message, as far as the plan depends on it.
 #[derive(Clone, Copy, Debug)]
 pub struct PlanStep {
+    /// Where the step can be executed.
     pub destination: Destination,
+    /// True if the step runs a script.
     pub is_script: bool,
     /// The number of earlier steps with an unsent message.
     pub messages_before: usize,
@@ -42,13 +47,13 @@ pub enum Destination {
     Group(GroupId),
     /// Only in a transaction: its keys are in several groups, or locked.
     Transaction,
-    /// Wherever the steps around it go: it has nothing but messages.
+    /// Wherever the steps around it go: the step only publishes messages.
     Anywhere,
     /// In calls that no other step shares, as for FLUSHALL.
     Alone,
 }
 
-/// Whether a step may travel with an earlier message.
+/// Whether a step may travel with an earlier Pub/Sub message.
 ///
 /// Only the client's node can send a connection's messages in order. It does so when the call with
 /// the earlier steps has ended, or when its own group applies their transaction.
@@ -59,11 +64,13 @@ pub enum MessageRule {
     Free,
     /// Only in a transaction, which takes the message into the log of the client's group.
     Logged,
-    /// Never, because that log cannot take the message now.
+    /// Never, because the log of the client's group cannot take the message now.
     Barrier,
 }
 
 impl MessageRule {
+    /// The rule for a node with or without keyspace notifications, whose log can take messages or
+    /// not.
     pub fn new(notifies_keyspace: bool, can_log: bool) -> MessageRule {
         if !notifies_keyspace {
             MessageRule::Free
@@ -75,10 +82,12 @@ impl MessageRule {
     }
 }
 
-/// The way of the first steps, with their number. That is at least one.
+/// How the first steps travel, and their number, which is at least one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Plan {
+    /// As one call to the group that owns their keys.
     Call(usize),
+    /// As one transaction across groups.
     Transaction(usize),
 }
 
@@ -110,7 +119,7 @@ pub fn plan(
     plan
 }
 
-/// The invariant of a plan that takes these steps.
+/// The invariant of a plan: true if these steps keep their order when they travel by it.
 fn may_travel_together(
     plan: Plan,
     mut steps: impl Iterator<Item = PlanStep>,
@@ -137,7 +146,7 @@ fn choose(
     rule: MessageRule,
 ) -> Plan {
     let call = CallPrefix::of(steps.clone(), rule);
-    // The first test only saves the work of staging. The second one counts.
+    // The first test only saves the work of staging. The second test decides.
     if call.len < steps.len() && prefers_transaction(steps.clone().take(STEPS_MAX), rule) {
         let len = staged_len(steps.clone(), &staged_bytes, rule).max(1);
         if prefers_transaction(steps.clone().take(len), rule) {
@@ -152,7 +161,7 @@ fn choose(
     Plan::Call(len.max(1))
 }
 
-/// The first steps, as far as one group can execute them in a row.
+/// The longest prefix of the steps that one group can execute.
 #[derive(Default)]
 struct CallPrefix {
     len: usize,
@@ -199,7 +208,7 @@ fn prefers_transaction(steps: impl Iterator<Item = PlanStep>, rule: MessageRule)
             switches += 1;
         }
         previous = Some(step.destination);
-        // A message that ends a call counts as the way to the client's group and back.
+        // A message that ends a call counts as two changes: to the client's group and back.
         let detours = if rule == MessageRule::Free { 0 } else { 2 * step.messages_before };
         if switches + detours >= SWITCHES_MIN {
             return true;
@@ -233,7 +242,7 @@ struct StagedLoad {
 }
 
 impl StagedLoad {
-    /// Counts a further step. False if that passes a bound.
+    /// Adds a further step. False if that exceeds a bound.
     fn add(&mut self, step: &PlanStep, bytes: usize) -> bool {
         self.steps += 1;
         self.scripts += usize::from(step.is_script);

@@ -1,5 +1,5 @@
-//! A long reply from another group must not be held whole at the client's node. So the caller tells
-//! the key's owner the shape of the reply, and the owner encodes and streams it.
+//! A long reply from another Raft group must not be held whole at the client's node. So that node,
+//! the caller, tells the key's owner the shape of the reply, and the owner encodes and streams it.
 
 use nodesync_base::codec::byte_form;
 use nodesync_commands::table::PortableShape;
@@ -7,7 +7,7 @@ use nodesync_commands::table::PortableShape;
 /// How the owner may turn the long outcome of a forwarded command into its reply.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum Rendering {
-    /// It may not: the caller needs the outcome itself.
+    /// The owner must not encode the reply: the caller needs the outcome itself.
     #[default]
     AtCaller,
     /// As one reply of this shape.

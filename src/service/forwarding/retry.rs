@@ -1,5 +1,7 @@
-//! When work that has stopped is tried again, and the error that ends it at its deadline. The
-//! driver, the router and the coordinator of transactions all go by [`policy`].
+//! A command can stop for a passing reason: its key has moved to another group, is locked, or
+//! memory is short. One table, [`policy`], says for each reason how long to pause before the retry,
+//! and which error the client gets at the deadline. The connection, the router and the coordinator
+//! of transactions all use it.
 //!
 //! Only work that is certainly not done comes here. A write whose result is unknown goes again only
 //! to the same group and under the same id, which is the job of `groups/calls/mod.rs`.
@@ -12,11 +14,11 @@ use nodesync_base::types::{Rejected, StopReason};
 /// The longest [`backoff`].
 const BACKOFF_MAX: Duration = Duration::from_millis(16);
 
-/// The time in which the leader measures its store, and begins to evict.
+/// The time in which the leader measures its store and begins to evict.
 const EVICTION_PAUSE: Duration = Duration::from_millis(5);
 
-/// The further pause for each attempt that lacks memory whose release wakes no request of this
-/// node: that of another node, or of the process beside the pool.
+/// The pause grows by this much with each attempt that lacks memory. No event reports the release
+/// of that memory, because it belongs to another node, or lies outside the pool of working memory.
 const MEMORY_PAUSE: Duration = Duration::from_millis(100);
 
 /// One row of the table.
@@ -29,11 +31,11 @@ pub struct Policy {
 /// What the next attempt waits for.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Wait {
-    /// No event tells of the end of the cause.
+    /// No event reports the end of the cause, so the pause doubles.
     Backoff,
     /// The attempt should be a transaction, which can queue for locks and reach several groups.
     Transaction,
-    /// Another transaction has won. The first attempts follow at once, up to the one that locks.
+    /// A conflicting transaction has won. Retry at once, up to the attempt that takes locks.
     Rival,
     Eviction,
     Memory,
@@ -52,7 +54,7 @@ pub fn policy(reason: StopReason) -> Policy {
         StopReason::NoMemory => row(Wait::Memory, Rejected::Busy),
         StopReason::BudgetSpent => row(Wait::Backoff, Rejected::Busy),
         StopReason::PredecessorIncomplete => row(Wait::Backoff, Rejected::Busy),
-        // It may be a lock.
+        // The cause may be a lock.
         StopReason::Unstated => row(Wait::Transaction, Rejected::NoOwner),
     }
 }
@@ -69,13 +71,14 @@ impl Policy {
             Wait::Backoff | Wait::Transaction => backoff(attempts),
             Wait::Rival => backoff(attempts.saturating_sub(1)),
             Wait::Eviction => EVICTION_PAUSE * attempts.min(1),
-            // Each such attempt may have fetched and computed much in vain.
+            // Each of these attempts may have fetched and computed much in vain.
             Wait::Memory => MEMORY_PAUSE * attempts,
         }
     }
 }
 
-/// A pause that doubles with each attempt. The first refusal needs none: it has brought new hints.
+/// A pause that doubles with each attempt. The first refusal needs no pause, because it has brought
+/// new hints about the owner.
 pub fn backoff(attempts: u32) -> Duration {
     match attempts {
         0 | 1 => Duration::ZERO,
@@ -83,7 +86,7 @@ pub fn backoff(attempts: u32) -> Duration {
     }
 }
 
-/// The attempts of a request since its latest progress. None begins at or after the deadline.
+/// The attempts of a request since its latest progress. No attempt begins at or after the deadline.
 #[derive(Clone, Copy, Debug)]
 pub struct RetrySchedule {
     deadline: Now,
@@ -96,6 +99,7 @@ impl RetrySchedule {
         RetrySchedule { deadline, attempts: 0 }
     }
 
+    /// The time at which the request gives up.
     pub fn deadline(&self) -> Now {
         self.deadline
     }
@@ -105,7 +109,7 @@ impl RetrySchedule {
         self.deadline = deadline;
     }
 
-    /// The time of the attempt after one that has stopped, or the final error.
+    /// The time of the next attempt after a stop for this `reason`, or the final error.
     pub fn next_attempt(&mut self, now: Now, reason: StopReason) -> Result<Now, Rejected> {
         let policy = policy(reason);
         let at = now + policy.pause(self.attempts);

@@ -1,12 +1,14 @@
-//! One order for the messages that reach a node on two paths.
+//! Pub/Sub messages reach a node on two paths, but the messages of one publisher must stay in
+//! order.
 //!
 //! A *logged* message, such as that of a script, is delivered by each member in log order. A
-//! *direct* message, that of a lone PUBLISH, comes on the link from its publisher's node. Either
+//! *direct* message, that of a lone PUBLISH, comes over the link from its publisher's node. Either
 //! path may be the faster one, and a connection may use both.
 //!
-//! So a node that applies messages of its own clients puts a [`Marker`] among its direct messages.
-//! At the other members, the direct messages after the marker wait for that entry. If the entry's
-//! connection has sent direct messages, the entry also waits for its marker.
+//! So a node that applies logged messages of its own clients puts a [`Marker`] for that entry among
+//! its direct messages. At the other members, the direct messages after the marker wait for the
+//! entry. If the entry's connection has sent direct messages before, the entry also waits for its
+//! marker.
 //!
 //! A node sends its markers in log order, so these waits form no cycle. But a node may die before
 //! its marker leaves, and a member without a leader applies nothing. So each wait has a time-out.
@@ -20,7 +22,7 @@ use nodesync_base::types::{Index, NodeId, Publication, SentinelChannel};
 /// The longest wait for the other path.
 const TIMEOUT: Duration = Duration::from_secs(1);
 
-/// All waits end once they hold this many bytes.
+/// All waits end once the held messages take this many bytes.
 const BYTES_MAX: usize = 16 << 20;
 
 /// The position of an entry among the direct messages of its proposer.
@@ -28,7 +30,8 @@ const BYTES_MAX: usize = 16 << 20;
 pub struct Marker(pub Index);
 
 impl Marker {
-    /// Its form on a link. Older releases ignore a note on this channel that is no address.
+    /// The marker as a message for a link. Older releases ignore a note on this channel that is no
+    /// address.
     pub fn to_note(self) -> Publication {
         SentinelChannel::Host.message(format!("entry {}", self.0))
     }
@@ -48,7 +51,8 @@ impl Marker {
 /// [`MessageOrder::release`], each queue is empty or begins with a wait that has not ended.
 #[derive(Debug)]
 pub struct MessageOrder<M> {
-    /// `None` is the path of this node itself: its log, its notifications and its clients.
+    /// One queue for each path: a peer's link, or `None` for this node's own log, notifications and
+    /// clients.
     queues: BTreeMap<Option<NodeId>, VecDeque<Item<M>>>,
     /// The latest entry that each path has passed.
     reached: BTreeMap<Option<NodeId>, Index>,
@@ -76,7 +80,7 @@ impl<M> Item<M> {
         size_of::<Self>() + if let Item::Message { bytes, .. } = self { *bytes } else { 0 }
     }
 
-    /// True if it waits for an entry that its path has not `reached`.
+    /// True if the item awaits an entry that the other path has not `reached`.
     fn is_blocked(&self, reached: &BTreeMap<Option<NodeId>, Index>) -> bool {
         matches!(self, Item::Await { path, entry, .. } if reached.get(path) < Some(entry))
     }
@@ -89,7 +93,8 @@ impl<M> Default for MessageOrder<M> {
 }
 
 impl<M> MessageOrder<M> {
-    /// True while something waits. Otherwise a message can go to the listeners at once.
+    /// True while any message is held back. Otherwise a new message can go to the listeners at
+    /// once.
     pub fn is_holding(&self) -> bool {
         self.bytes > 0
     }
@@ -120,7 +125,8 @@ impl<M> MessageOrder<M> {
         self.queues.entry(path).or_default().push_back(item);
     }
 
-    /// Delivers the messages whose turn has come. False if it has given up a wait.
+    /// Delivers the messages whose turn has come. False if a wait was given up, so that the order
+    /// may be broken.
     pub fn release(&mut self, now: Now, deliver: &mut dyn FnMut(M)) -> bool {
         let mut is_in_order = true;
         loop {
@@ -149,7 +155,7 @@ impl<M> MessageOrder<M> {
             && fronts.all(|item| item.is_blocked(&self.reached))
     }
 
-    /// Follows each path up to its next wait. True if any has moved.
+    /// Delivers from each path up to its next wait. True if any path has advanced.
     fn advance(&mut self, deliver: &mut dyn FnMut(M)) -> bool {
         /// The capacity that an empty queue keeps.
         const KEPT_ITEMS: usize = 64;

@@ -1,5 +1,5 @@
-//! Keyspace notifications: changes of keys as messages on channels, with the names and the order of
-//! Redis.
+//! Keyspace notifications: turns the change of a key into Pub/Sub messages, with Redis's channel
+//! names and in Redis's order. The letters in this file are the flags of `notify-keyspace-events`.
 
 use nodesync_base::codec::Reader;
 use nodesync_base::types::glob::Glob;
@@ -7,10 +7,11 @@ use nodesync_base::types::{Database, Publication, TopicKind, Value};
 use nodesync_protocol::{EventClasses, Listening};
 use nodesync_store::Change;
 
-/// The beginnings of all channels of notifications.
+/// The prefixes of all channels of notifications.
 const PREFIXES: [&[u8]; 2] = [b"__key", b"__subkey"];
 
-/// The part of a change of subscriptions that concerns the notifications of other groups, if any.
+/// The topics in a change of subscriptions that may need the notifications of other Raft groups, if
+/// there are any.
 pub fn keyspace_topics(listening: &Listening) -> Option<Listening> {
     let may_match = |(kind, name): &&(TopicKind, Value)| is_keyspace_topic(*kind, name);
     // A slot-aware client subscribes at each group itself.
@@ -38,7 +39,7 @@ pub(crate) fn is_keyspace_topic(kind: TopicKind, name: &[u8]) -> bool {
 }
 
 /// Calls `say` with each message about a change, in Redis's order. `subkeys` has the encoded names
-/// of the fields that it has touched.
+/// of the hash fields that the change has touched.
 pub fn notify(
     classes: EventClasses,
     change: &Change,
@@ -99,7 +100,7 @@ fn notify_subkeys(
     };
     send(b'S', "space", &[key], &[event, b"|", &list]);
     send(b'T', "event", &[event], &[&with_len(key), b"|", &list]);
-    // A line break ends the key in the name of this channel.
+    // A line break ends the key in the name of this channel, so the key itself must have none.
     if !key.contains(&b'\n') {
         names.iter().for_each(|name| send(b'I', "spaceitem", &[key, b"\n", name], &[event]));
     }

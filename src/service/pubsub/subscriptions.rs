@@ -1,9 +1,10 @@
-//! Subscriptions: which client listens to which channel, and who gets a published message.
+//! Pub/Sub subscriptions: finds the clients of this node that get a published message. A *topic* is
+//! a channel, a shard channel, a pattern, or the stream of MONITOR.
 //!
 //! A message goes to all nodes over the links between them, not through the log. It may be lost,
-//! but must come at most once, and the messages of one publisher must come in order. [`Relayed`]
-//! numbers the messages, and [`Heard`] drops those that come late: after a link has reconnected, a
-//! thread may still read its old stream.
+//! but must come at most once, and the messages of one publisher must come in order. After a link
+//! has reconnected, a thread may still read its old stream. So [`Relayed`] numbers the messages,
+//! and [`Heard`] drops those that come late.
 
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
@@ -19,20 +20,21 @@ use nodesync_protocol::{Listening, Push, Reply};
 use crate::forwarding::forwarded::SubscribersQuery;
 use crate::pubsub::notifications::is_keyspace_topic;
 
-/// The most steps of matching one pattern with one channel. After that, the pattern does not match:
-/// a pattern with many stars would block all publishers. Usual patterns take less than a hundred
-/// steps.
+/// The most steps for matching one pattern with one channel. Beyond them the pattern counts as not
+/// matching, because a pattern with many stars would block all publishers. Usual patterns take less
+/// than a hundred steps.
 const MATCH_STEPS_MAX: u64 = 1 << 18;
 
-/// The table may exceed its count by this much: the first node of each tree is nearly empty.
+/// The table may take this much more memory than is counted: the first node of each tree is nearly
+/// empty.
 const UNCOUNTED_BYTES_MAX: usize = 4 << 10;
 
-/// The listeners of one topic, by client. `L` is the way to a client.
+/// The subscribers of one topic, by client id. `L` is a handle by which a client gets messages.
 pub type Listeners<L> = CompactMap<u64, L>;
 
 type Channels<L> = BTreeMap<Box<[u8]>, Listeners<L>>;
 
-/// The topics of a node's clients. `L` is the way to a client.
+/// The topics of a node's clients. `L` is a handle by which a client gets messages.
 #[derive(Debug)]
 pub struct Subscriptions<L> {
     tables: Tables<L>,
@@ -78,7 +80,8 @@ impl<L> Tables<L> {
         is_new
     }
 
-    /// Removes a listener, and with the last one its topic. False if it was not there.
+    /// Removes a listener, and the topic too if it has no other. False if the listener was not
+    /// there.
     fn remove(&mut self, kind: TopicKind, name: &[u8], client: u64) -> bool {
         let channels = if kind == TopicKind::Shard { &mut self.shard } else { &mut self.channels };
         let listeners = match kind {
@@ -120,8 +123,8 @@ fn topic_bytes<L>(kind: TopicKind, name: &[u8]) -> usize {
 }
 
 impl<L: Clone> Subscriptions<L> {
-    /// Changes the subscriptions of a client. `listener` is the way to it. Returns the memory that
-    /// the added or removed ones take if no other client shares their topics.
+    /// Changes the subscriptions of a client, whose handle is `listener`. Returns the memory that
+    /// the added or removed subscriptions take if no other client shares their topics.
     pub fn change(&mut self, client: u64, listener: &L, listening: &Listening) -> usize {
         let mut bytes = 0;
         self.retained.follow(|| {
@@ -186,10 +189,16 @@ impl<L: Clone> Subscriptions<L> {
 
     /// The listeners of keyspace notifications, once for each of their topics.
     pub fn keyspace_listeners(&self) -> Vec<L> {
-        let channels =
-            self.tables.channels.iter().filter(|it| is_keyspace_topic(TopicKind::Channel, it.0));
-        let patterns =
-            self.tables.patterns.iter().filter(|it| is_keyspace_topic(TopicKind::Pattern, it.0));
+        let channels = self
+            .tables
+            .channels
+            .iter()
+            .filter(|(name, _)| is_keyspace_topic(TopicKind::Channel, name));
+        let patterns = self
+            .tables
+            .patterns
+            .iter()
+            .filter(|(name, _)| is_keyspace_topic(TopicKind::Pattern, name));
         let topics = channels.map(|it| it.1).chain(patterns.map(|it| it.1));
         topics.flat_map(|listeners| listeners.values()).cloned().collect()
     }
@@ -234,13 +243,14 @@ pub fn matches(glob: &Glob, name: &[u8]) -> bool {
     glob.resume(name, &mut Place::default(), &mut MATCH_STEPS_MAX.clone()) == Some(true)
 }
 
-/// The latest message from each other node.
+/// Drops late and repeated messages from other nodes, by the boot and the number of each node's
+/// latest message.
 #[derive(Debug, Default)]
 pub struct Heard(BTreeMap<NodeId, (u64, u64)>);
 
 impl Heard {
-    /// True if `relayed` is newer than all messages from this node so far. Drop any other: it is a
-    /// duplicate, or a later message has already been delivered.
+    /// True if `relayed` is newer than all messages from this node so far. The caller drops any
+    /// other message: it is a duplicate, or a later message has already been delivered.
     pub fn is_news(&mut self, from: NodeId, relayed: &Relayed) -> bool {
         let latest = self.0.entry(from).or_default();
         let number = (relayed.boot, relayed.number);

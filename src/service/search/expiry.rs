@@ -1,9 +1,14 @@
-//! The leader of the metadata group drops idle temporary indexes, and deletes their documents.
+//! A temporary search index (FT.CREATE … TEMPORARY) expires when no node has queried it for its
+//! idle time. The leader of the metadata group drops such indexes, and deletes their documents.
 //!
-//! No wall clock takes part. A node answers a query only within the *renewal interval* after it
-//! has proposed a renewal of the lease. The leader waits for the idle time plus that interval, from
-//! the moment at which it first sees the lease. So no index expires early, and a new leader gives
-//! each one its whole time: no client could use it during an outage.
+//! Queries are not in the log, so each index has a *lease* there, which querying nodes renew. No
+//! wall clock takes part. A node answers a query only within the *renewal interval* after it has
+//! proposed a renewal. The leader waits for the idle time plus that interval, from when it first
+//! sees the lease. So no index expires early. A new leader gives each index its whole time again,
+//! because no client could use it during an outage.
+//!
+//! The drop records *cutoffs*, a version for each group's log, so that documents written later are
+//! not deleted.
 
 use std::sync::Arc;
 use std::task::Waker;
@@ -27,12 +32,13 @@ use crate::shell::Request;
 /// The most documents that one proposal deletes.
 const DELETED_MAX: usize = 1_000;
 
-/// The state of a leader's work. A node that stops leading drops it.
+/// The state of a leader's expiry of indexes. A node that stops leading drops it.
 #[derive(Debug, Default)]
 pub(super) struct IndexExpiry {
-    /// By name: each lease, with the time at which this leader first saw it.
+    /// Each lease, sorted by the name of its index, with the time at which this leader first saw
+    /// it.
     seen: Vec<(Bytes, Lease, Now)>,
-    /// The idle index for which it has asked the groups for their cutoffs.
+    /// The idle index for which the leader has asked the groups for their cutoffs.
     expiring: Option<IdleIndex>,
     deletion: Option<Deletion>,
     /// The number of deletions so far. Indexes take turns, because one may fail again and again.
@@ -68,14 +74,15 @@ struct Deletion {
 }
 
 impl IndexExpiry {
-    /// True if the leader of this store has such work. The source of REPLICAOF does it itself.
+    /// True if the leader of this store has indexes to expire. With REPLICAOF, the source expires
+    /// them.
     pub fn is_needed(store: &Store) -> bool {
         !store.catalog().leases().is_empty()
             && !store.following.refuses_writes()
             && store.layout().is_none_or(|layout| layout.keeps_metadata())
     }
 
-    /// The next request. `answer` is that to the result of the previous call.
+    /// The next request. `answer` answers the request that the previous call has returned.
     pub fn next(&mut self, cx: &SearchContext<'_>, answer: Option<Answer>) -> Option<Request> {
         if let Some(idle) = self.expiring.take() {
             let SearchEnd::Reply(reply) = finish(cx, idle.cutoffs_query(), answer?)? else {
@@ -84,7 +91,7 @@ impl IndexExpiry {
             return Some(idle.proposal(Some(cutoffs_in(&reply)?)));
         }
         if answer.is_some_and(|answer| !self.take(cx, answer)) {
-            // Each step may be repeated, so a later deletion starts over.
+            // The request has failed. Each step is safe to repeat, so a later deletion starts over.
             self.deletion = None;
             return None;
         }
@@ -126,9 +133,9 @@ impl IndexExpiry {
     /// Notes the changed leases, and returns an index whose time is over.
     fn find_idle(&mut self, now: Now, catalog: &Catalog) -> Option<IdleIndex> {
         let with_time = |(name, lease): &(Bytes, Lease)| {
-            let known = self.seen.binary_search_by(|it| it.0.cmp(name)).ok();
-            let unchanged = known.map(|at| &self.seen[at]).filter(|it| it.1 == *lease);
-            (name.clone(), lease.clone(), unchanged.map_or(now, |it| it.2))
+            let known = self.seen.binary_search_by(|(seen_name, ..)| seen_name.cmp(name)).ok();
+            let unchanged = known.map(|at| &self.seen[at]).filter(|(_, seen, _)| seen == lease);
+            (name.clone(), lease.clone(), unchanged.map_or(now, |(.., since)| *since))
         };
         self.seen = catalog.leases().iter().map(with_time).collect();
         self.seen.iter_mut().find_map(|(index, lease, since)| {
@@ -173,7 +180,8 @@ impl IndexExpiry {
     }
 }
 
-/// Runs the job of a query whose request has this answer. `None` if it must be asked again.
+/// Runs the job of a query whose request has got this answer. `None` if the query must be submitted
+/// again.
 fn finish(cx: &SearchContext<'_>, call: Arc<SearchCall>, answer: Answer) -> Option<SearchEnd> {
     let mut job = match answer {
         Answer::MayRead => SearchJob::whole((cx.now)(), call),

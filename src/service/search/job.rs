@@ -1,5 +1,10 @@
-//! One piece of work for a thread of search. If its index is not ready or memory is short, it gives
-//! the thread back and says when to run it again.
+//! Runs a search query on a search thread, within limits of time and memory. There are few such
+//! threads, so a job never blocks one: if its index is not ready or memory is short, the job
+//! returns and says when to run it again.
+//!
+//! A query has two halves. Each Raft group computes a *partial* result for its slots, its *share*,
+//! and the client's node *merges* the partials into the reply. With one group, one job does both.
+//! This file schedules the attempts of a job, and `attempt` runs one.
 
 mod labels;
 
@@ -35,28 +40,28 @@ use super::results::{MERGE_COPIES, counted_bytes};
 /// The longest time that TIMEOUT gives a query, and the meaning of `TIMEOUT 0`.
 const TIME_MAX: Duration = Duration::from_secs(60);
 
-/// The pauses of a job that waits for anything but working memory grow from the first of these to
-/// the second.
+/// The first pause of a job that waits for anything but working memory. It doubles up to
+/// `PAUSE_MAX`.
 const PAUSE_MIN: Duration = Duration::from_millis(1);
 const PAUSE_MAX: Duration = Duration::from_millis(32);
 
 /// A job that has found too little memory starts again with this many times as much. Otherwise many
-/// jobs would each get a part of their memory again and again, and none would end.
+/// jobs would each get a part of their memory again and again, and none would finish.
 const RETRY_GROWTH: usize = 8;
 
-/// Beyond the budget divided by this, it only doubles its memory.
+/// Beyond the memory budget divided by this number, a retry only doubles its memory.
 const RETRY_PARTS: usize = 4;
 
 /// A node renews a temporary index at most this often.
 const RENEWAL_INTERVAL_MIN: Duration = Duration::from_millis(250);
 
-/// The node as a job uses it.
+/// The parts of the node that a job uses.
 pub struct SearchContext<'a> {
     /// The store.
     pub store: &'a Store,
     /// Lends the cursors of this node, to one job at a time.
     pub cursors: &'a dyn Fn() -> Box<dyn DerefMut<Target = Cursors> + 'a>,
-    /// The present moment. `Now(u64::MAX)` ends all jobs.
+    /// The present time. `Now(u64::MAX)` ends all jobs.
     pub now: &'a dyn Fn() -> Now,
     /// The longest wait for an index.
     pub wait_max: Duration,
@@ -70,21 +75,22 @@ pub struct SearchContext<'a> {
     pub batch_len_max: usize,
 }
 
-/// A piece of work for a thread of search.
+/// A query, or one half of it, for a search thread.
 #[derive(Debug)]
 pub struct SearchJob {
     task: Task,
     check: Option<CutCheck>,
-    /// True if it ends early when its temporary index needs a renewal.
+    /// True if the job ends early when its temporary index needs a renewal.
     renews: bool,
     began: Now,
     readiness: Readiness,
     has_run: bool,
     pause: Duration,
     place: QueuePlace,
-    /// The working memory that its next run reserves at the start.
+    /// The working memory that the next attempt reserves at its start.
     start_bytes: usize,
-    /// The node's used working memory at its latest run, and since when it has seen that figure.
+    /// The node's used working memory at the latest attempt. `unchanged_since` is when that figure
+    /// last changed.
     used_bytes: usize,
     unchanged_since: Now,
 }
@@ -93,9 +99,9 @@ pub struct SearchJob {
 enum Task {
     /// A client's command in a cluster of one group, or on a cursor.
     Whole(Arc<SearchCall>),
-    /// This group's share of a query, by an encoded definition.
+    /// This group's share of a query, for the index with this encoded definition.
     Share { query: SearchQuery, definition: Bytes, slots: SlotSet },
-    /// The end of a client's command: the encoded definition, then the partials of all groups.
+    /// The merge for a client's command: the encoded definition, then the partials of all groups.
     Merge(Arc<SearchCall>, Vec<Bytes>),
 }
 
@@ -104,18 +110,19 @@ enum Task {
 pub enum SearchProgress {
     /// The job has ended.
     Done(SearchEnd),
-    /// Run it again at this time, or once its waker is woken.
+    /// Run the job again at this time, or once its waker is woken.
     Later(Now),
 }
 
-/// The end of a job.
+/// The result of a job.
 #[derive(Debug)]
 pub enum SearchEnd {
     /// The client's reply, or the error of a share.
     Reply(Reply),
     /// The client's reply, and the working memory that it takes until it is written.
     LongReply(Reply, Reserved),
-    /// Keys that the client's command deletes, the name of their index, and the query for more.
+    /// The keys that the client's command deletes, the name of their index, and the query for more
+    /// keys.
     Keys(Vec<Bytes>, Bytes, Option<Arc<SearchCall>>),
     /// The client's command goes on with this query.
     Continue(Arc<SearchCall>),
@@ -140,7 +147,8 @@ impl From<Error> for Stop {
 }
 
 impl SearchJob {
-    /// A client's command in a cluster of one group. A strong one must have had its ReadIndex.
+    /// The job for a client's command in a cluster of one group. A strong query must have had its
+    /// ReadIndex.
     pub fn whole(now: Now, call: Arc<SearchCall>) -> SearchJob {
         SearchJob::new(now, Task::Whole(call))
     }
@@ -150,17 +158,18 @@ impl SearchJob {
         SearchJob::new(now, Task::Share { query, definition, slots })
     }
 
-    /// The end of a client's command. `parts` are the encoded definition and the partials.
+    /// The job that merges the partials of a client's command. `parts` are the encoded definition
+    /// and the partials.
     pub fn merge(now: Now, call: Arc<SearchCall>, parts: Vec<Bytes>) -> SearchJob {
         SearchJob::new(now, Task::Merge(call, parts))
     }
 
-    /// Adds the check of a share.
+    /// Adds the check that a share is consistent with those of the other groups.
     pub fn with_check(self, check: Option<CutCheck>) -> SearchJob {
         SearchJob { check, ..self }
     }
 
-    /// Lets it end with [`SearchEnd::Renew`].
+    /// Sets whether the job may end with [`SearchEnd::Renew`].
     pub(crate) fn with_renewal(self, renews: bool) -> SearchJob {
         SearchJob { renews, ..self }
     }
@@ -190,10 +199,11 @@ impl SearchJob {
         store.timer.report_words(&mut query.words.iter().map(|word| &word[..]), began);
     }
 
-    /// Does the job, unless its index is not ready or other work holds the memory. A release of
+    /// Runs the job, unless its index is not ready or other work holds the memory. A release of
     /// that memory wakes `waker`, as for [`WorkingMemory::wait`].
     pub fn run(&mut self, cx: &SearchContext<'_>, waker: &Waker) -> SearchProgress {
-        // Slow queries have had all threads. A backlog of them would keep these busy for minutes.
+        // Shed a job that has waited too long for a thread. A backlog of slow queries would keep
+        // the threads busy for minutes.
         let is_first_run = !mem::replace(&mut self.has_run, true);
         let deadline = self.began + cx.wait_max;
         if is_first_run && (cx.now)() > deadline {
@@ -203,16 +213,16 @@ impl SearchJob {
         if mem::replace(&mut self.used_bytes, memory.used()) != self.used_bytes {
             self.unchanged_since = (cx.now)();
         }
-        // Clients that do not read hold a query up for half of its timeout. While replies come and
-        // go it waits on, or its reply would get a reading client closed. The partials of a merge
-        // have waited already.
+        // Clients that do not read their replies hold a query up for only half of its timeout.
+        // While replies come and go, the query keeps waiting: otherwise its reply would get a
+        // reading client closed. A merge does not wait, because its partials have waited already.
         let awaits_readers_until = Some(self.unchanged_since + cx.wait_max / 2)
             .filter(|until| !matches!(self.task, Task::Merge(..)) && (cx.now)() < *until);
         let reply = match self.attempt(cx, awaits_readers_until.is_some()) {
             Ok(end) => return SearchProgress::Done(end),
             Err(Stop::Checked(share)) => return SearchProgress::Done(SearchEnd::Share(share)),
             Err(Stop::Fail(reply)) => reply,
-            // Waiting frees no memory, and mends no index.
+            // Waiting would not help: it neither makes the index fit nor repairs it.
             Err(Stop::Wait(lasting @ Obstacle::Index(Lag::OutOfMemory | Lag::Failed(_)))) => {
                 lasting.reply()
             }
@@ -238,7 +248,7 @@ impl SearchJob {
     fn attempt(&mut self, cx: &SearchContext<'_>, awaits_readers: bool) -> Result<SearchEnd, Stop> {
         let memory = cx.store.working_memory();
         let reserved = reserve_for_start(self.start_bytes, awaits_readers, memory)?;
-        // A long query must not hold up the queue.
+        // Leave the queue for memory now, so that a long query does not hold it up.
         self.place.leave();
         let partial_bytes = match &self.task {
             Task::Merge(_, parts) => counted_bytes(parts),
@@ -271,7 +281,7 @@ impl SearchJob {
         drop(run);
         self.report_time(cx.store, began);
         match result? {
-            // An error tells the client what to change, and a closed connection does not.
+            // Fail rather than have the client closed: an error tells the client what to change.
             SearchEnd::LongReply(_, reserved) if reserved.bytes() > (cx.reply_bytes_max)() => {
                 Err(Budget::OUT_OF_MEMORY.into())
             }
@@ -280,7 +290,8 @@ impl SearchJob {
     }
 }
 
-/// Reserves the memory for the reply of a query that takes this many bytes with it.
+/// Reserves the memory for a reply: half of the `bytes` that the query takes together with its
+/// reply.
 fn admit_reply(
     bytes: usize,
     awaits_readers: bool,
@@ -313,14 +324,14 @@ fn reserve_for_start(
 
 /// The wait of a job that holds `own_bytes` now, and will start again with `start_bytes`.
 fn await_release(start_bytes: usize, own_bytes: usize, memory: &WorkingMemory) -> Stop {
-    // The process may lack the memory although the budget has it. Then the job still needs a
-    // release, or it would wake itself.
+    // The process may lack the memory although the budget has it. So always wait for more than is
+    // free, or the job would wake itself at once.
     let free = memory.max().saturating_sub(memory.used().saturating_sub(own_bytes));
     let wanted = start_bytes.min(memory.nearly_all()).max(free.saturating_add(1));
     Stop::Wait(Obstacle::Memory { start_bytes, shortage: Shortage(wanted) })
 }
 
-/// One run of a job.
+/// One attempt at a job.
 struct Run<'a, 'c> {
     cx: &'a SearchContext<'c>,
     readiness: &'a mut Readiness,
@@ -328,23 +339,23 @@ struct Run<'a, 'c> {
     renews: bool,
     /// Holds the working memory from the first half of a query to the end of the second.
     memory: Budget<'static>,
-    /// The working memory that the partials of a merge hold beside that.
+    /// The working memory that the partials of a merge hold in addition to `memory`.
     partial_bytes: usize,
-    /// True if other work has held next to none when the run began.
+    /// True if other work held almost no working memory when the attempt began.
     began_alone: bool,
-    /// True if a long result waits until other clients have read theirs.
+    /// True if a long result waits until other clients have read their replies.
     awaits_readers: bool,
 }
 
 impl Run<'_, '_> {
-    /// Admits the reply of a partial result, whose size is known only now. Half of the run's
+    /// Admits the reply of a partial result, whose size is known only now. Half of the attempt's
     /// working memory is for that reply.
     fn admit_result(&mut self) -> Result<(), Stop> {
         let (memory, bytes) = (self.cx.store.working_memory(), self.memory.reserved());
         if bytes <= memory.small_bytes() {
             return Ok(());
         }
-        // Its own reservation must not count among the unread replies.
+        // Release the attempt's own reservation first: it must not count among the unread replies.
         self.memory = Budget::unlimited();
         self.memory =
             Budget::unlimited().backed_by(admit_reply(bytes, self.awaits_readers, memory)?);
@@ -352,6 +363,7 @@ impl Run<'_, '_> {
         Ok(())
     }
 
+    /// Runs a client's command in a cluster of one group, or a command on a cursor.
     fn whole(&mut self, call: &SearchCall) -> Result<SearchEnd, Stop> {
         let response = match call.row.handler {
             SearchHandler::Index(handler) => return self.query(call, handler),
@@ -419,6 +431,7 @@ impl Run<'_, '_> {
         self.respond(call, request, definition, merge)
     }
 
+    /// Computes this group's partial. `of` is the encoded definition that the caller has.
     fn share(
         &mut self,
         query: &SearchQuery,
@@ -441,6 +454,7 @@ impl Run<'_, '_> {
         Ok(SearchEnd::Share(Share::Done { slots, partial }))
     }
 
+    /// Merges the `parts` (the definition, then the partials) into the client's reply.
     fn merge(&mut self, call: &SearchCall, parts: &[Bytes]) -> Result<SearchEnd, Stop> {
         if let SearchHandler::Catalog(read) = call.row.handler {
             let catalog = decode_query_part(parts.first().map_or(&[], |it| &it[..]))?;
@@ -463,7 +477,8 @@ impl Run<'_, '_> {
         })
     }
 
-    /// Calls `run` on the `wanted` slots that this group serves. Returns these too.
+    /// Calls `run` on those `wanted` slots that this group serves. Returns its result and those
+    /// slots.
     fn partial<T>(
         &mut self,
         query: &SearchQuery,
@@ -491,7 +506,7 @@ impl Run<'_, '_> {
         }
         let layout = version.position.layout.as_ref();
         let slots = self.covered(&version.position, version.crossed_at, wanted, needs_documents)?;
-        // Mostly these are all slots of the index, and no document needs a look.
+        // Mostly these are all slots of the index, and then no document's slot needs a check.
         let is_part = layout.map_or_else(|| SlotSet::new(true), |layout| layout.held()) != slots;
         let filter = query.readable.as_deref().map(KeyFilter::new);
         let may_read = filter.as_ref().map(|filter| |key: &[u8]| filter.allows(key));
@@ -521,7 +536,8 @@ impl Run<'_, '_> {
         Ok((partial, slots))
     }
 
-    /// The `wanted` slots for which a version answers, unless the check ends the job.
+    /// The `wanted` slots that this version of the index answers for. The [`CutCheck`] may end the
+    /// job instead.
     fn covered(
         &self,
         position: &LogPosition,
@@ -552,7 +568,8 @@ impl Run<'_, '_> {
         definition: &Definition,
         merge: impl FnOnce(&SearchCaller<'_>, &mut Budget<'_>) -> Result<SearchResponse, Error>,
     ) -> Result<SearchEnd, Stop> {
-        // The session may have seen another index of this name, or none.
+        // The connection has checked the user's permissions against an index of this name that may
+        // have been replaced since, or against none.
         if let Some(deletable) = &call.deletable {
             definition.check_within(deletable)?;
         }
@@ -577,7 +594,8 @@ impl Run<'_, '_> {
         let deadline = Now((self.cx.now)().0.saturating_add(time.as_micros() as u64));
         let is_over = || (self.cx.now)() >= deadline;
         let clock = || (self.cx.now)().0;
-        // A cursor keeps its rows after the query. Beyond this limit it is computed in batches.
+        // A cursor keeps its rows after the query. Beyond this limit the rows are computed in
+        // batches.
         let has_cursor = request.is_some_and(SearchRequest::has_cursor);
         let bytes_max = if has_cursor { (self.cx.cursor_bytes_max)() } else { usize::MAX };
         let budget = Budget::new(&is_over, bytes_max).with_reply().with_clock(&clock);
@@ -594,8 +612,8 @@ impl Run<'_, '_> {
         })
     }
 
-    /// Stops a merge that has found the memory taken. The pool takes its partials for other work,
-    /// but the merge must never wait for their release.
+    /// Stops a merge that has found the memory taken. The pool counts the merge's own partials as
+    /// other work, but the merge must never wait for their release.
     fn stop_merge(&self) -> Stop {
         let (memory, own_bytes) = (self.cx.store.working_memory(), self.memory.reserved());
         if !memory.is_alone(own_bytes + self.partial_bytes) {
@@ -615,9 +633,10 @@ impl SearchContext<'_> {
             is_resp3: call.is_resp3,
             announces_redis_8: call.announces_redis_8,
             cursor_owner: &|index| {
-                // A user who was deleted or disabled in between is another one.
+                // A user who was deleted or disabled in between counts as another user.
                 let mut user = format!("{} {} ", call.user.name(), call.user.rights().life);
-                // So is one who may read other keys now: a cursor's rows no longer name their keys.
+                // So does a user whose readable keys have changed: a cursor's rows no longer name
+                // their keys.
                 user += &xxh3_64(&call.query.readable.to_bytes()).to_string();
                 CursorOwner { user: user.into(), index: Bytes::copy_from_slice(index) }
             },
@@ -627,7 +646,8 @@ impl SearchContext<'_> {
     }
 }
 
-/// The end of a job with this reply. Call it before the job frees its own working memory.
+/// The result of a job with this reply. A long reply reserves its memory, so call this before the
+/// job frees its own.
 fn counted(reply: Reply, memory: &Arc<WorkingMemory>) -> SearchEnd {
     let mut bytes = 0;
     reply.for_each_share(&mut |value| bytes += size_of::<Reply>() + value.len());
@@ -638,7 +658,7 @@ fn counted(reply: Reply, memory: &Arc<WorkingMemory>) -> SearchEnd {
     }
 }
 
-/// The end of a job whose command on this index has given `response`.
+/// The result of a job whose command on this index has given `response`.
 fn end(call: &SearchCall, index: &[u8], response: SearchResponse) -> Result<SearchEnd, Stop> {
     let continued = |words| Arc::new(call.continued_by(words));
     match response {
@@ -660,7 +680,7 @@ pub(super) fn renewal_interval(idle_time: Duration) -> Duration {
     (idle_time / 8).max(RENEWAL_INTERVAL_MIN)
 }
 
-/// The time as cursors count it.
+/// The time in milliseconds, as cursors count it.
 pub fn cursor_time(now: Now) -> u64 {
     now.0 / 1_000
 }

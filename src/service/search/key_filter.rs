@@ -1,4 +1,5 @@
-//! The keys that a user's patterns allow.
+//! A search must return only documents that its user may read. This filter tests a key against the
+//! user's ACL key patterns.
 
 use bytes::Bytes;
 use nodesync_base::types::{Grants, KeyAccess};

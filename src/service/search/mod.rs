@@ -1,21 +1,22 @@
-//! Queries of search, beside the clients' loops and the apply thread.
+//! Search queries (FT.SEARCH and its relatives) may take long, so they run on search threads, apart
+//! from the event loops and the apply thread.
 //!
 //! ```text
-//!  one group:  driver ─ ReadIndex ─▶ job: run, merge ─▶ reply
-//!  several:    driver ─▶ groups: definition, then a job in each group ─▶ job: merge ─▶ reply
+//!  one group:  connection ─ ReadIndex ─▶ job: run, merge ─▶ reply
+//!  several:    connection ─▶ groups: definition, then a job in each group ─▶ job: merge ─▶ reply
 //! ```
 //!
 //! | file | idea |
 //! |---|---|
-//! | `job` | one piece of work for a thread of search, and its result |
+//! | `job` | runs a query on a search thread, within limits of time and memory |
 //! | `readiness` | waits until an index has all that a query must see |
 //! | `position` | whether later commands of a transaction change the result of its query |
 //! | `results` | counts partials and replies as working memory |
 //! | `upkeep`, `expiry` | a leader records which indexes fit; it drops idle temporary ones |
 //! | `key_filter` | the keys that a user's patterns allow |
 //!
-//! The driver's part is `driver/searching.rs`, that of several groups `groups/scatter_search.rs`.
-//! The commands themselves are in `commands/search`.
+//! The connection's part is `connection/searching.rs`, and `scatter_search.rs` in the crate
+//! `groups` asks several groups. The commands themselves are in `commands/search`.
 
 mod expiry;
 mod job;

@@ -1,5 +1,9 @@
-//! Decides whether a query may run after the later commands of its transaction. The words are those
-//! of [`POSITION_ROW`](nodesync_commands::POSITION_ROW).
+//! A search query inside MULTI … EXEC runs after the whole transaction, not at its position. That
+//! is right only if the transaction's later commands cannot change the query's result. This file
+//! checks that: they must neither change the index nor write a key that it covers.
+//!
+//! The `words` are the arguments of [`POSITION_ROW`](nodesync_commands::POSITION_ROW). The reply is
+//! the prefixes of the index if the query may run later, and null otherwise.
 
 use bytes::Bytes;
 use nodesync_base::codec::Reader;
@@ -7,7 +11,7 @@ use nodesync_commands::Command;
 use nodesync_protocol::Reply;
 use nodesync_search::{Catalog, Definition};
 
-/// The decision in a cluster of one group, whose transactions may change the catalog.
+/// The check in a cluster of one group, whose transactions may change the catalog of indexes.
 pub(super) fn check_in_catalog(words: &[Bytes], catalog: &Catalog) -> Reply {
     let [name, index, earlier, later, keys] = words else { return Reply::Null };
     let at_query = changed(catalog, earlier);
@@ -24,7 +28,8 @@ pub(super) fn check_in_catalog(words: &[Bytes], catalog: &Catalog) -> Reply {
     verdict(definition == at_end.get(index), definition.map(|it| &**it), keys)
 }
 
-/// The decision by the present definition alone, which cannot foresee a change of the catalog.
+/// The check if only the present definition of the index is known. It fails if the transaction
+/// changes the catalog at all.
 pub(super) fn check_by_definition(words: &[Bytes], definition: Option<&Definition>) -> Reply {
     let [_, _, earlier, later, keys] = words else { return Reply::Null };
     verdict(earlier.is_empty() && later.is_empty(), definition, keys)

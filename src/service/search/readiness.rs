@@ -1,6 +1,11 @@
-//! Waits until an index has all that a query must see: each entry that the node had applied when
-//! the query began. A strong query also sees each transaction that was prepared by then, and the
-//! entry that was under way, if a document may have expired.
+//! Search indexes are updated after the log is applied, so an index may lag behind the store. A
+//! query must not miss a write because of that. It waits until its index has each entry that the
+//! node had applied when the query began.
+//!
+//! A strong (linearizable) query also waits for each transaction across groups that was prepared by
+//! then. If a document may have expired, it also waits for the entry that was being applied.
+//!
+//! The file also defines a Raft group's answer to a query that runs in several groups.
 
 use std::sync::Arc;
 
@@ -12,8 +17,8 @@ use nodesync_protocol::Reply;
 use nodesync_search::Definition;
 use nodesync_store::{IndexVersion, Lag, LogPosition, Store};
 
-/// The turns of work that a query does itself, each about a millisecond. The thread `index` does
-/// the rest meanwhile.
+/// The turns of indexing that a query does itself, each about a millisecond. The thread `index`
+/// does the rest.
 const TURNS: usize = 16;
 
 /// One group's answer to a query.
@@ -31,19 +36,22 @@ pub enum Share {
     OtherDefinition,
     /// The error of the query.
     Failed(Reply),
-    /// The index has a crossing after the caller's `CutCheck::known`. From level 9 on.
+    /// The index has a *crossing* after the caller's `CutCheck::known`: an entry in which a
+    /// transaction across groups has changed documents. Other groups' shares may lack that
+    /// transaction. From feature level 9 on.
     Crossed {
         /// The id of the group's log.
         log: u64,
-        /// An entry of that log which is committed, and not before the crossing.
+        /// The index of a committed entry of that log, at or after the crossing.
         applied: u64,
     },
 }
 
-/// The condition under which a share fits those of the other groups.
+/// The check that the shares of all groups form a consistent cut: no transaction is in only some of
+/// them.
 #[derive(Clone, Copy, Debug)]
 pub struct CutCheck {
-    /// An entry of the group's log that was committed before any group was asked.
+    /// The index of an entry of the group's log that was committed before any group was asked.
     pub known: u64,
     /// True if the group only checks, and returns an empty partial.
     pub is_probe: bool,
@@ -64,8 +72,8 @@ pub(super) enum Obstacle {
         start_bytes: usize,
         shortage: Shortage,
     },
-    /// Memory was short, and no release will end that: the allocator has no long block, or the
-    /// other work has ended already.
+    /// Memory was short, and no release will wake the query: the allocator has no long block, or
+    /// the other work has ended already.
     NoRelease,
     Index(Lag),
     /// The index of labels lacks series that a snapshot or a move has brought.
@@ -94,15 +102,15 @@ impl Obstacle {
     }
 }
 
-/// What a query waits for.
+/// The point in the log that one query waits for, kept between its attempts.
 #[derive(Debug, Default)]
 pub(super) struct Readiness {
-    /// The prepared transactions that have not ended. `None` before the first look.
+    /// The prepared transactions that have not ended. `None` before the first attempt.
     ahead: Option<Vec<TransactionId>>,
     wanted: Option<LogPosition>,
-    /// The entry that was under way when a strong query chose `wanted`.
+    /// The entry that was being applied when a strong query chose `wanted`.
     under_way: Option<u64>,
-    /// True once a build has outlasted the query's own turns.
+    /// True once the build of the index has outlasted the query's own turns of indexing.
     is_building: bool,
 }
 
@@ -131,8 +139,8 @@ impl Readiness {
         let version = index.catch_up(store, wanted, if self.is_building { 0 } else { TURNS });
         self.is_building = matches!(version, Err(Lag::Building(_)));
         let version = version.map_err(Obstacle::Index)?;
-        // The test for overdue keys has read the records, which an entry changes before the index.
-        // So it may have missed an expired document that this entry removes.
+        // The test for expired keys has read the records, and an entry changes the records before
+        // the index. So the test may have missed an expired document that this entry removes.
         let lacks_entry = self.under_way.is_some_and(|entry| version.position.applied < entry);
         if lacks_entry && version.index.has_expiries() {
             return Err(Obstacle::Index(Lag::Behind));
@@ -178,7 +186,7 @@ mod tests {
         let (deletion, later_write) = (("DEL doc:1", 1_040), ("SET other 1", 2_000));
         for (last, (request, time), is_strong, waits) in [
             (expiry, deletion, true, true),
-            // The time of this entry ends the document.
+            // The document has expired at the time of this entry.
             (expiry, later_write, true, true),
             (expiry, deletion, false, false),
             ("PERSIST doc:1", deletion, true, false),

@@ -1,4 +1,6 @@
-//! A partial counts as working memory until its merge.
+//! In a cluster of several Raft groups, each group answers a search query with a *partial* result,
+//! and the client's node merges them. Partials can be large, so each counts as working memory (the
+//! node's bounded pool for requests and replies) until the merge.
 
 use std::sync::Arc;
 
@@ -13,6 +15,7 @@ pub(super) const MERGE_COPIES: usize = 2;
 /// Shorter partials are not worth a reservation.
 const COUNTED_LEN_MIN: usize = 64 << 10;
 
+/// A partial that keeps its memory reserved for as long as its bytes live.
 struct CountedPartial {
     bytes: Bytes,
     _reserved: Reserved,
@@ -29,7 +32,8 @@ pub(super) fn counted_bytes(partials: &[Bytes]) -> usize {
     partials.iter().map(Bytes::len).filter(|len| *len >= COUNTED_LEN_MIN).sum()
 }
 
-/// Counts a partial that has arrived after the `earlier` ones, until its last clone is dropped.
+/// Reserves memory for a partial that has arrived after the `earlier` ones. The reservation ends
+/// when the last clone of the result is dropped.
 ///
 /// # Errors
 /// The client's reply, if the partials would leave no memory for their own merge.
@@ -45,7 +49,8 @@ pub fn admit_partial(
     let mut reserved = memory.force(Consumer::Query, bytes.len());
     if let Err(reason) = reserved.try_grow(MERGE_COPIES * total) {
         drop(reserved);
-        // The pool takes the earlier partials for other work, whose end would help.
+        // The pool counts the earlier partials as other work, and so reports "busy". But waiting
+        // would never free them.
         let is_too_large =
             reason == NoMemory::TooLarge || (1 + MERGE_COPIES) * total > memory.available().alone;
         return Err(if is_too_large {

@@ -1,4 +1,6 @@
-//! A leader's work on indexes: it records whether they fit, and lets temporary ones expire.
+//! A leader's background work on search indexes. It reports to the catalog whether each index fits
+//! into its group's memory, and it lets temporary indexes expire. One request is under way at a
+//! time.
 
 use std::time::Duration;
 
@@ -18,11 +20,11 @@ use crate::shell::Request;
 /// be on its way from the metadata group.
 const REPORT_PAUSE: Duration = Duration::from_secs(1);
 
-/// The state of that work. A node that stops leading drops it.
+/// The state of a leader's work on indexes. A node that stops leading drops it.
 #[derive(Debug, Default)]
 pub struct IndexUpkeep {
     expiry: IndexExpiry,
-    /// The digest of the index in the latest report, and the time of that.
+    /// The digest of the index in the latest report, and the time of that report.
     reported: Option<(u64, Now)>,
     /// True if the latest request was a report.
     is_reporting: bool,
@@ -32,19 +34,19 @@ impl IndexUpkeep {
     /// The time between two calls of [`IndexUpkeep::next`] while there is nothing to ask.
     pub const PAUSE: Duration = Duration::from_millis(25);
 
-    /// True if the leader of this store has such work at this feature level.
+    /// True if the leader of this store has work on indexes at this feature level.
     pub fn is_needed(store: &Store, level: Level) -> bool {
         IndexExpiry::is_needed(store) || due_report(store, level).is_some()
     }
 
-    /// The next request. `answer` is that to the result of the previous call.
+    /// The next request. `answer` answers the request that the previous call has returned.
     pub fn next(
         &mut self,
         cx: &SearchContext<'_>,
         level: Level,
         answer: Option<Answer>,
     ) -> Option<Request> {
-        // The catalog shows whether a report has arrived.
+        // The answer to a report is not needed: the catalog shows whether the report has arrived.
         let answer = answer.filter(|_| !self.is_reporting);
         let report = if answer.is_none() { self.report(cx, level) } else { None };
         self.is_reporting = report.is_some();
@@ -72,7 +74,7 @@ impl IndexUpkeep {
 }
 
 fn due_report(store: &Store, level: Level) -> Option<FitReport> {
-    // The log of a cluster that follows a source takes no changes of its own.
+    // With REPLICAOF, the log takes only the changes of the source.
     (level.rules().has_index_fits && !store.following.refuses_writes())
         .then(|| store.fit_report())?
 }

@@ -1,4 +1,6 @@
-//! Answers the replica's questions about a proposal by decoding its commands.
+//! To Raft, a proposal is opaque bytes. But the leader needs a few facts to admit one: whether it
+//! grows the data while memory is full, whether it flushes, whether it writes a key that a script
+//! has claimed. This file finds those facts by decoding the commands.
 
 use nodesync_base::types::groups::GroupStep;
 use nodesync_commands::{Command, EnvelopeKind, Scope};
@@ -38,7 +40,8 @@ impl Classifier for CommandClassifier {
 
     fn waits_for_claim(&self, commands: &[u8], is_claimed: IsClaimed<'_>) -> bool {
         Command::decode_all(commands).flatten().any(|command| {
-            // A sweep removes only expired keys, and all other expiry would wait with it.
+            // Active expiry never waits: it removes only expired keys, and holding it would delay
+            // the expiry of all other keys.
             let is_cleanup = matches!(command.scope(), Scope::Cleanup);
             command.is_write()
                 && !is_cleanup

@@ -1,5 +1,7 @@
-//! The work that the apply thread holds back while its writer is
-//! [blocked](nodesync_store::Blocked).
+//! The apply thread cannot skip a committed entry. If its writer is
+//! [blocked](nodesync_store::Blocked) at an entry, for example by a damaged value on disk, all
+//! later entries must wait too. This queue keeps them in order until a retry, while reads and a
+//! peer's snapshot still pass.
 
 use std::collections::VecDeque;
 
@@ -8,12 +10,13 @@ use nodesync_store::Writer;
 
 use crate::shell::outside::ApplyWork;
 
-/// Entries, and requests for snapshots, in the order of the log.
+/// The entries and the requests for snapshots that wait, in the order of the log.
 #[derive(Default)]
 pub struct HeldWork(VecDeque<ApplyWork>);
 
 impl HeldWork {
-    /// Returns new work, unless it has to wait behind an entry that cannot be applied.
+    /// Returns `work` if it can be done now. Queues it if it must wait for an entry that cannot be
+    /// applied.
     #[inline]
     pub fn admit(&mut self, work: ApplyWork, writer: &Writer) -> Option<ApplyWork> {
         let follows_the_log = match work {
@@ -33,13 +36,13 @@ impl HeldWork {
         self.0.push_front(ApplyWork::Entries(entries[applied..].to_vec()));
     }
 
-    /// The next work of a retry, which ends as soon as the writer is blocked again.
+    /// The next work of a retry. The caller ends the retry as soon as the writer is blocked again.
     pub fn retry(&mut self, writer: &Writer) -> Option<ApplyWork> {
         if writer.is_torn() { None } else { self.0.pop_front() }
     }
 
-    /// Drops all work, because a peer's state replaces it. Returns the snapshots that will never be
-    /// taken.
+    /// Drops all work, because a peer's snapshot replaces it. Returns the snapshots that will never
+    /// be taken.
     pub fn clear(&mut self) -> Vec<SnapshotMeta> {
         let snapshot = |work| if let ApplyWork::Snapshot(meta) = work { Some(meta) } else { None };
         self.0.drain(..).filter_map(snapshot).collect()

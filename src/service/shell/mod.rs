@@ -1,18 +1,19 @@
-//! The shell: everything between a front end's request and the replica that needs no thread. It
-//! steps the [`Replica`], keeps the client of each waiting request, and passes the [`Effects`] of a
-//! step to the [`Outside`] in the order that they need.
+//! The Raft [`Replica`] is a pure state machine: it knows no clients, and does no I/O. The *shell*
+//! wraps it. The shell steps the replica, remembers which client waits for each request, and passes
+//! the [`Effects`] of a step to the [`Outside`] (disk, network, apply thread) in a safe order.
 //!
-//! A node keeps its shell behind one lock (`node/state/core.rs`); the simulator keeps one for each
-//! of its nodes. A caller's turn has three parts:
+//! A node keeps its shell behind one lock (`node/state/core.rs`); the simulator keeps a shell for
+//! each of its nodes. Each use of the shell is a *turn*, with three parts:
 //!
 //! 1. under the lock: [`Shell::begin_turn`], then [`Shell::step`], [`Shell::ask`] and the like;
 //! 2. still under the lock: [`Shell::route`]. So two turns can never reorder work for the log, for
 //!    a peer or for the store;
 //! 3. after the lock: [`AfterStep::complete`], for work that may be reordered or may take long.
 //!
-//! **Stamped writes.** A stamped eventual write must be in the store's overlay before its client
-//! gets the answer; otherwise the session would not read its own write. Part 3 ensures that: only
-//! [`AfterStep::complete`] hands out an [`Answer::Stamped`], after it has written the overlay.
+//! **Stamped writes.** An *eventual* write is acknowledged before it is in the log. It is *stamped*
+//! with a version, and kept in the store's *overlay* until it is *drained* into the log. It must be
+//! in the overlay before its client gets the answer, or the client would not read its own write. So
+//! only [`AfterStep::complete`] hands out an [`Answer::Stamped`], after it has written the overlay.
 
 pub mod cancellation;
 pub mod classifier;
@@ -45,24 +46,26 @@ use crate::completion::{Answer, Answers, ReplyTo};
 use crate::forwarding::forwarded::{ForwardedRequest, Forwarder};
 use crate::shell::outside::{ApplyWork, Delegate, Outside};
 
-/// The time between two checks for cancelled writes. Each check costs system calls, and only a much
-/// longer pause of the node lets an operator go on elsewhere.
+/// The time between two checks for cancelled writes. Each check costs system calls. A check matters
+/// only after the node has paused for much longer, so that an operator has turned to another node.
 const CANCEL_CHECK_INTERVAL: Duration = Duration::from_millis(10);
 
 /// A client's request to the replicated state.
 #[derive(Debug)]
 pub enum Request {
     /// Execute these encoded commands in order: [`Answer::Outcomes`]. A leader's own
-    /// [claim](nodesync_raft::replica::claims) gets [`Answer::MayRead`], for its keys only.
+    /// [claim](nodesync_raft::replica::claims) gets [`Answer::MayRead`] instead, which holds only
+    /// for the claimed keys.
     Write(Bytes),
-    /// Stamp eventual writes, here or on another node: [`Answer::Stamped`].
+    /// Give versions to eventual writes, here or on another node: [`Answer::Stamped`].
     Stamp(Vec<Write>),
     /// Grant a linearizable read of this node's store: [`Answer::MayRead`].
     Read,
-    /// Grant such a read after an entry with the present time, unless the log cannot advance. It is
-    /// for a read that has met an overdue key.
+    /// Grant a linearizable read after an entry that carries the present time, unless the log
+    /// cannot advance. A read needs this when it meets a key that has expired by the clock, but not
+    /// yet by the log's time.
     ReadAfterTick,
-    /// Forward this to the groups that serve it.
+    /// Forward this request to the Raft groups that serve it.
     Forwarded(ForwardedRequest),
 }
 
@@ -87,37 +90,40 @@ pub struct Shell {
     store: Arc<Store>,
     /// The clients whose requests wait. Ordered, so that a simulated run can be repeated.
     waiting: BTreeMap<RequestHandle, ReplyTo>,
-    /// The waiting writes that their clients can cancel, and the time of the next check for that.
+    /// The waiting writes that their clients can cancel.
     cancellable: Vec<RequestHandle>,
     cancel_check_at: Now,
     /// The answers to cancelled writes, until the end of the next turn.
     cancelled: Vec<(ReplyTo, Answer)>,
-    /// The way to the node's [`Groups`](crate::groups::Groups), if it has any.
+    /// Passes requests to the router between groups, if the node has one.
     forwarder: Option<Arc<dyn Forwarder>>,
-    /// The way to the node's scripts. Without one, delegated calls return after their time-out.
+    /// Passes delegated script calls to the node's scripts. Without it, they return after their
+    /// time-out.
     delegate: Option<Arc<dyn Delegate>>,
-    /// A snapshot that has just arrived, for the `Apply::Restore` that the same step may decide.
+    /// A snapshot that has just arrived, kept for the `Apply::Restore` that the same step may
+    /// decide.
     arrived: Option<Box<Snapshot>>,
-    /// The deadlines as the watchers of these alarms know them.
+    /// The deadlines of the election and drain alarms, as the threads that watch them know them.
     election_at: Now,
     drain_at: Now,
     /// True during a turn. If it is still true when a turn begins, the last turn has panicked.
     in_turn: bool,
-    /// True once an invariant is broken: no more effects of the replica leave it.
+    /// True once an invariant is broken: no more effects leave the shell.
     has_failed: bool,
     /// The number of refusals for requests without a client. The replica forgets a cancelled
     /// request, so this stays zero until the node ends.
     unclaimed_refusals: u64,
 }
 
-/// Eventual writes on their way into the overlay.
+/// Stamped eventual writes that must be put into the store's overlay.
 #[derive(Debug)]
 pub struct Taken {
     /// The writes, stamped.
     pub writes: Writes,
     /// The node that stamped them.
     pub by: Option<NodeId>,
-    /// The client that waits for them. `None` if a peer has sent them, or if the client has left.
+    /// The client that waits for the writes. `None` if a peer has sent them, or if the client has
+    /// left.
     pub reply_to: Option<ReplyTo>,
 }
 
@@ -129,9 +135,9 @@ pub struct AfterStep {
     pub taken: Vec<Taken>,
     /// Answers that are ready.
     pub answers: Answers,
-    /// Events for the node's log.
+    /// Events for the node's log file.
     pub events: Vec<Event>,
-    /// The node must stop.
+    /// Set if the node must stop.
     pub failure: Option<Failure>,
 }
 
@@ -204,21 +210,24 @@ impl Shell {
         self.forwarder.as_ref().expect("a node among groups has one").forward(request, reply_to);
     }
 
-    /// True once this node holds no eventual write and no lock for frozen slots, and will take
-    /// none, even after a restart. Until then, ask again.
+    /// True once this node holds no eventual write and no lock for these slots, and will take none,
+    /// even after a restart. The entry `freeze` has frozen the slots for a move. Until then, call
+    /// again.
     pub fn drain(&mut self, now: Now, freeze: Index, slots: SlotRange) -> bool {
-        // Under the lock of `ask`: from this index on it stamps nothing for these slots.
+        // `ask` runs under the same lock, and stamps nothing for these slots once `freeze` is
+        // applied.
         if self.store.applied() < freeze {
             return false;
         }
         self.step(now, Input::PersistCommit(freeze));
-        // The end of a transaction writes to its keys.
+        // A transaction that holds a lock will still write to its keys when it ends.
         !self.store.groups.locks.read().any_in(slots)
             && self.replica.has_drained(freeze, |key| slots.contains(slot_number(key)))
     }
 
-    /// Begins a turn, which [`Shell::route`] ends. If another turn has begun and not ended, a step
-    /// has panicked: the state of the replica and its effects may be incomplete.
+    /// Begins a turn, which [`Shell::route`] ends. If the previous turn has not ended, a step has
+    /// panicked. The shell then fails, because the state of the replica and its effects may be
+    /// incomplete.
     pub fn begin_turn(&mut self) {
         if mem::replace(&mut self.in_turn, true) && !self.has_failed {
             self.effects = Effects::default();
@@ -231,15 +240,15 @@ impl Shell {
         &self.replica
     }
 
-    /// True from this node's demotion until its store has applied a promotion. Meanwhile it takes
-    /// no eventual writes.
+    /// True from this node's demotion to a standby until its store has applied a promotion. A
+    /// standby takes no eventual writes.
     #[inline]
     pub fn is_standby(&self) -> bool {
         let from = self.replica.stamps_from();
         from > 0 && self.store.applied() < from
     }
 
-    /// See [`Replica::memory_pressure`].
+    /// The input of the evictor. `None` unless this node leads and may evict now.
     pub fn memory_pressure(&mut self) -> Option<MemoryPressure> {
         self.replica.memory_pressure()
     }
@@ -250,8 +259,8 @@ impl Shell {
         self.replica.step(now, input, &mut self.effects);
     }
 
-    /// Takes the writes that their clients have cancelled from the replica. It would send them to
-    /// each new leader, so call this before anything that may send.
+    /// Removes from the replica the writes that their clients have cancelled. The replica would
+    /// resend them to each new leader, so call this before anything that may send.
     #[inline]
     fn drop_cancelled(&mut self, now: Now) {
         if self.cancellable.is_empty() || now < self.cancel_check_at {
@@ -292,7 +301,7 @@ impl Shell {
                     reply_to,
                 );
             }
-            // The session has chosen its route just before the demotion.
+            // The connection chose this route just before the node's demotion.
             Request::Stamp(_) if self.is_standby() => {
                 let id = self.replica.next_stamp(self.store.latest());
                 self.waiting.insert(RequestHandle::Stamp(id), reply_to);
@@ -316,13 +325,13 @@ impl Shell {
             matches!(handle, RequestHandle::Write(_)) && reply_to.inbox.cancel_token().is_some();
         self.waiting.insert(handle, reply_to);
         self.step(now, input);
-        // Only after the step can the replica forget the write.
+        // Only after the step does the replica know the write, and so can cancel it.
         self.cancellable.extend(is_cancellable.then_some(handle));
         handle
     }
 
-    /// Appends `commands` in place of the delegated proposal `id`. After [`Answer::MayRead`], the
-    /// store shows whether they are done.
+    /// Appends `commands` in place of the script call `id`, which a follower has delegated to this
+    /// leader. After [`Answer::MayRead`], the store shows whether the commands are done.
     pub fn finish_delegated(
         &mut self,
         now: Now,
@@ -336,7 +345,7 @@ impl Shell {
         RequestHandle::Read(read)
     }
 
-    /// Cancels a request. Returns its answer, which says whether the request may still be done.
+    /// Cancels a request. Returns its answer, which says whether the request may still take effect.
     /// `None` if another answer is already on its way.
     pub fn cancel(&mut self, now: Now, handle: RequestHandle) -> Option<Answer> {
         let waited = self.waiting.remove(&handle).is_some();
@@ -351,8 +360,9 @@ impl Shell {
                 if waited {
                     self.step(now, Input::CancelRead(id));
                 }
-                // Also if the read was already granted or waits for its index. A read that is not
-                // executed has done nothing, and its inbox drops a late answer by the ticket.
+                // Refuse the read even if it was granted already, or waits for its index. A read
+                // that is not executed has no effect, and its inbox drops a late answer by the
+                // ticket.
                 Rejected::NoLeader.into()
             }
         };
@@ -365,7 +375,7 @@ impl Shell {
         requests: impl IntoIterator<Item = (RequestId, Answer)>,
         answers: &mut Answers,
     ) {
-        // A replica that has failed cancels all requests, so the table is empty then.
+        // A failed shell has cancelled all requests, so its table is empty here.
         let has_groups = self.store.layout_revision() > 0;
         let is_elsewhere = |outcome: &Outcome| matches!(outcome, Outcome::Elsewhere(_));
         for (id, answer) in requests {
@@ -383,9 +393,9 @@ impl Shell {
         }
     }
 
-    /// Reports that a leader's snapshot has replaced the store. `latest` has its highest version
-    /// and time. A snapshot holds no outcomes, so the requests that it has covered get their
-    /// `lost_result`.
+    /// Reports that a leader's snapshot has replaced the store. `latest` is the snapshot's highest
+    /// version and time. A snapshot holds no outcomes, so each request that it covers is answered
+    /// with its `lost_result`.
     pub fn restored(
         &mut self,
         latest: Stamp,
@@ -402,7 +412,7 @@ impl Shell {
         });
     }
 
-    /// A peer's snapshot is verified and durable on this node.
+    /// Reports that a peer's snapshot is verified and durable on this node.
     pub fn snapshot_arrived(&mut self, now: Now, from: NodeId, snapshot: Box<Snapshot>) {
         let (meta, founding, members) =
             (snapshot.meta(), snapshot.founding(), snapshot.members().cloned());
@@ -410,8 +420,8 @@ impl Shell {
         self.step(now, Input::SnapshotArrived { from, meta, founding, members });
     }
 
-    /// Answers every waiting request, because the node ends. Other nodes may still do a write, so
-    /// its result is unknown. A read is certainly not done.
+    /// Answers every waiting request, because the node stops. Other nodes may still commit a write,
+    /// so its result is unknown. A read is certainly not done.
     pub fn cancel_all(&mut self, answers: &mut Answers) {
         for (handle, reply_to) in mem::take(&mut self.waiting) {
             let unserved = match handle {
@@ -422,7 +432,7 @@ impl Shell {
         }
     }
 
-    /// See [`Replica::pull`].
+    /// The next message or snapshot for `peer`, from [`Replica::pull`].
     pub fn pull(&mut self, now: Now, peer: NodeId, bytes_max: usize) -> Option<Pull> {
         // After a failure, no message may leave the node this way either.
         if self.has_failed || self.in_turn {
@@ -439,15 +449,15 @@ impl Shell {
     /// log together with a command that depends on them.
     ///
     /// # Errors
-    /// The reason why not.
+    /// The version is too far ahead of this node's clock, or the writes do not fit.
     pub fn admit_merges(&self, now: Now, newest: Version, len: usize) -> Result<(), Rejected> {
         // A version from a wrong clock would win for ever.
         self.replica.trust(now, newest)?;
         self.store.memory.admit_merges(len)
     }
 
-    /// Returns the deadline of the alarm. The caller becomes its watcher, and [`Outside::poke`]
-    /// wakes it if the deadline becomes earlier.
+    /// Returns the deadline of the alarm. The caller becomes the alarm's *watcher*, and
+    /// [`Outside::poke`] wakes it if the deadline becomes earlier.
     pub fn watch(&mut self, alarm: Alarm) -> Now {
         let at = self.replica.deadline(alarm);
         match alarm {
@@ -478,8 +488,8 @@ impl Shell {
         self.waiting.is_empty() && self.replica.is_idle()
     }
 
-    /// The snapshot that the log relies on, if all decisions so far are durable. `None` otherwise:
-    /// then the log on disk may still rely on an older one.
+    /// The snapshot that the log relies on, once all decisions so far are durable. `None` if some
+    /// decisions may never reach the disk, where the log may then rely on an older snapshot.
     pub fn snapshot(&self) -> Option<SnapshotMeta> {
         let reaches_log = !self.has_failed && !self.in_turn;
         reaches_log.then(|| self.replica.snapshot())
@@ -504,8 +514,8 @@ impl Shell {
             return;
         }
         let effects = &mut self.effects;
-        // The log comes first: a message in `send` may depend on a record. A leader's own append
-        // counts only once the disk has reported this job.
+        // Persist first: a message in `send` may depend on a record. A leader's own append counts
+        // only once the disk has reported this job.
         if effects.job != 0 {
             let records = mem::take(&mut effects.persist);
             let messages = mem::take(&mut effects.after_persist);
@@ -549,8 +559,8 @@ impl Shell {
         if let Some(unusable) = self.effects.unusable.take() {
             return Some(Failure::Unusable(unusable));
         }
-        // Going on without the snapshot would apply later entries to a state that lacks earlier
-        // ones.
+        // A Restore needs its snapshot. Without it, later entries would be applied to a state that
+        // lacks earlier ones.
         let arrived = self.arrived.as_ref().map(|snapshot| snapshot.meta());
         self.effects.apply.iter().find_map(|work| match work {
             Apply::Restore(meta) if arrived != Some(*meta) => {
@@ -574,7 +584,7 @@ impl Shell {
         }
         for (id, writes) in effects.stamped.drain(..) {
             let by = writes.first().and_then(|write| replica.origin(write.version()));
-            // Also without a waiting client: the writes are stamped, so the overlay must have them.
+            // Even if the client has left: the writes are stamped, so the overlay must have them.
             let reply_to = waiting.remove(&RequestHandle::Stamp(id));
             after.taken.push(Taken { writes, by, reply_to });
         }
@@ -594,6 +604,8 @@ impl Shell {
         }
     }
 
+    /// Answers the granted claims of scripts, and passes on the calls that followers have
+    /// delegated.
     #[cold]
     fn route_to_scripts(&mut self, outside: &mut dyn Outside, after: &mut AfterStep) {
         for claim in self.effects.claimed.drain(..) {
@@ -605,7 +617,8 @@ impl Shell {
             if index <= applied {
                 after.answers.push(reply_to, Answer::MayRead);
             } else {
-                // A write that has left the table cannot be cancelled, so its answer must come.
+                // The write has left `waiting` and cannot be cancelled, so its answer must never be
+                // dropped as overdue.
                 let reply_to = ReplyTo { deadline: Now(u64::MAX), ..reply_to };
                 outside.apply(ApplyWork::Read(index, reply_to));
             }
@@ -617,15 +630,16 @@ impl Shell {
         }
     }
 
-    /// Wakes the watchers whose deadlines have become earlier. Not for heartbeats: their watcher
-    /// reads the deadline each time.
+    /// Wakes the watchers whose deadlines have become earlier. The watcher of heartbeats needs no
+    /// wake-up: it reads the deadline each time.
     fn route_alarms(&mut self, outside: &mut impl Outside) {
         if self.replica.deadline(Alarm::Election) < self.election_at {
             outside.poke(Alarm::Election);
         }
         let drain_at = self.replica.deadline(Alarm::Drain);
         if drain_at < self.drain_at {
-            // Remember it now: every eventual write of a burst brings the same deadline.
+            // Remember the deadline now, to poke only once: every eventual write of a burst brings
+            // the same one.
             self.drain_at = drain_at;
             outside.poke(Alarm::Drain);
         }

@@ -1,5 +1,6 @@
-//! The world outside of the [`Shell`](super::Shell), as a trait. A node implements it with queues
-//! to its threads, the simulator with events of virtual time.
+//! The [`Shell`](super::Shell) decides what to persist, send and apply, but does no I/O, so that it
+//! can run in the simulator. The trait [`Outside`] carries out those decisions. A node implements
+//! it with queues to its threads, the simulator with events in virtual time.
 
 use nodesync_base::clock::Now;
 use nodesync_base::types::{Entry, Index, NodeId, Proposal, Rejected, SnapshotMeta};
@@ -8,7 +9,7 @@ use nodesync_store::Snapshot;
 
 use crate::completion::ReplyTo;
 
-/// Work for the owner of the store, to be done in order.
+/// Work for the apply thread, which owns the store. It must be done in order.
 #[derive(Debug)]
 pub enum ApplyWork {
     /// Apply these committed entries. The first one follows the last entry of the previous work.
@@ -25,9 +26,9 @@ pub enum ApplyWork {
     RefuseReads(Rejected),
 }
 
-/// The way to the scripts of a node, which run the calls that followers delegate.
+/// Takes the script calls that followers delegate to the leader, for the node's scripts to run.
 pub trait Delegate: Send + Sync {
-    /// Takes a proposal that has arrived at this time. Called under the core's lock.
+    /// Takes a proposal that has arrived at this time. Called under the shell's lock.
     fn accept(&self, arrived: Now, proposal: Proposal);
 }
 
@@ -37,8 +38,8 @@ impl std::fmt::Debug for dyn Delegate {
     }
 }
 
-/// Carries out the decisions of a step. [`Shell::route`](super::Shell::route) calls its methods
-/// under the core's lock, in the order that the effects need. So no method may block.
+/// Carries out the decisions of a step. [`Shell::route`](super::Shell::route) calls the methods
+/// under the shell's lock, in the order that the effects need. So no method may block.
 ///
 /// There is one call without the lock: after a sync, `Core::release` (node/state/core.rs) posts the
 /// messages that waited for the disk. That is sound because a replica accepts messages in any
@@ -55,9 +56,10 @@ pub trait Outside {
     /// there is no message left, whenever the link has capacity.
     fn pull(&mut self, peer: NodeId);
 
-    /// Queues work for the owner of the store.
+    /// Queues work for the apply thread.
     fn apply(&mut self, work: ApplyWork);
 
-    /// The deadline of `alarm` is now earlier than its watcher knows: wake the watcher.
+    /// Wakes the thread that sleeps until the deadline of `alarm`, because that deadline has become
+    /// earlier.
     fn poke(&mut self, alarm: Alarm);
 }

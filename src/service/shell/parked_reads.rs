@@ -1,5 +1,6 @@
-//! Reads that wait until the store has applied their index (ReadIndex, thesis §6.4, step 3). The
-//! apply thread owns them, because it is the first to know when an index is applied.
+//! A linearizable read may run only once the store has applied its read index (ReadIndex, thesis
+//! §6.4). Reads that come earlier are parked here. The apply thread owns this table, because it is
+//! the first to know when an index is applied.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,6 @@
-//! Connects a node's queue of long requests to the tickets in the heartbeats of its group.
+//! A very long request needs much memory on every member of a Raft group, so the members take turns
+//! in admitting such requests. A member that wants a turn announces a *ticket* in its heartbeats.
+//! This file passes the tickets between the heartbeats and the node's queue of long requests.
 
 use nodesync_protocol::Limits;
 use nodesync_raft::replica::{RoleName, Status};

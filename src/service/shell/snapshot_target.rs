@@ -1,7 +1,8 @@
-//! The state that the backup of a single group must reach.
+//! Delays the backup of a single Raft group until it holds the acknowledged transactions.
 //!
-//! The client of a transaction across groups has its reply before each group has done its writes.
-//! So the backup waits for the transactions that are prepared when it begins.
+//! A transaction across groups replies to its client before each group has applied its writes. A
+//! backup taken at once could lack those writes. So the backup waits, for a bounded time, for the
+//! transactions that are prepared when it begins.
 
 use std::time::Duration;
 
@@ -9,10 +10,11 @@ use nodesync_base::clock::Now;
 use nodesync_base::types::groups::TransactionId;
 use nodesync_store::Store;
 
-/// A backup is most wanted while another group is down, and that group decides nothing.
+/// The longest wait. A backup is most wanted while another group is down, and such a group decides
+/// no transaction.
 const WAIT_MAX: Duration = Duration::from_secs(2);
 
-/// What a snapshot must hold.
+/// The transactions that must end before a snapshot is taken.
 #[derive(Debug)]
 pub struct SnapshotTarget {
     prepared: Vec<TransactionId>,
@@ -20,7 +22,8 @@ pub struct SnapshotTarget {
 }
 
 impl SnapshotTarget {
-    /// The ends of the transactions that are prepared in a store now.
+    /// The target for a backup that begins now: the end of all transactions that are prepared in
+    /// `store`.
     pub fn new(store: &Store, now: Now) -> SnapshotTarget {
         let open = store.groups.locks.open_transactions().into_iter();
         let prepared = open.filter(|open| open.is_prepared).map(|open| open.id).collect();

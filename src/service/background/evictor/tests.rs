@@ -11,7 +11,7 @@ use super::*;
 
 const START: u64 = 1_800_000_000_000;
 
-/// A store whose log gets a millisecond older with each entry, and the evictor of its leader.
+/// A store whose time advances by a millisecond with each entry, and the evictor of its leader.
 struct Leader {
     writer: Writer,
     evictor: Evictor,

@@ -1,18 +1,21 @@
-//! Splits the answer to a coalesced request: first among the loops, then among each loop's clients.
+//! A coalesced request joins the commands of many clients, which several event loops may serve, and
+//! gets one answer. This file splits that answer: first among the loops ([`SplittingInbox`]), then
+//! among each loop's clients ([`SharedAnswer`]). Each client takes as many outcomes as it has
+//! commands.
 
 use std::sync::Arc;
 
 use crate::completion::{Answer, ClientAnswer, Inbox, Ticket};
 
-/// Tells the requests of one client apart.
+/// Distinguishes the requests of one client.
 pub type RequestTag = u32;
 
-/// A client of a loop.
+/// A client of an event loop.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct LoopClient {
-    /// The number of its loop, from [`Coalescer::add_loop`](super::Coalescer::add_loop).
+    /// The number of the client's loop, from [`Coalescer::add_loop`](super::Coalescer::add_loop).
     pub io_loop: usize,
-    /// Its place in that loop.
+    /// The client's index in that loop. A later client may reuse it.
     pub key: usize,
 }
 
@@ -21,7 +24,8 @@ pub struct LoopClient {
 pub struct Requester {
     /// The client.
     pub client: LoopClient,
-    /// The number of its commands or eventual writes, and so of its outcomes in the answer.
+    /// The number of the client's commands or eventual writes, and so of its outcomes in the
+    /// answer.
     pub count: usize,
     /// The client's name for the request.
     pub tag: RequestTag,
@@ -94,18 +98,18 @@ impl SharedAnswer {
         requesters
     }
 
-    /// Its clients.
+    /// The clients that share the answer.
     pub fn requesters(&self) -> &[Requester] {
         &self.requesters
     }
 
-    /// The answer for all of them together.
+    /// The answer for all these clients together.
     pub fn answer(&self) -> &Answer {
         &self.answer
     }
 }
 
-/// The inbox of a loop, for requests that its clients share.
+/// Wraps the inbox of an event loop, to mark its requests as shared by several clients.
 pub struct SharedInbox(pub Arc<dyn Inbox>);
 
 impl Inbox for SharedInbox {

@@ -1,4 +1,6 @@
-//! The steps of a job, as the planner sees them.
+//! A *job* is a part of a client's pipeline that holds scripts. Forwarding its steps one by one
+//! would cost a commit for each. This file describes the steps to the [planner](super::plan), which
+//! chooses the first steps that travel to other Raft groups together: the job's *bundle*.
 
 use nodesync_base::types::GroupId;
 use nodesync_commands::{Command, Scope};
@@ -9,11 +11,13 @@ use super::{Destination, MessageRule, Plan, PlanStep, StagedLoad, plan};
 
 /// The facts about the cluster on which the plan of a job depends.
 pub struct JobPlanner<'a> {
-    /// It has the texts of the scripts.
+    /// The store, which has the texts of the scripts.
     pub store: &'a Store,
+    /// The group that owns a key, as far as this node knows.
     pub owner_of: &'a dyn Fn(&[u8]) -> GroupId,
     /// True if a group can take several steps at once.
     pub takes_bundles: &'a dyn Fn(GroupId) -> bool,
+    /// Whether a step may travel with an earlier Pub/Sub message.
     pub rule: MessageRule,
     /// True if the owner of the first step has refused to execute it alone.
     pub is_refused: bool,
@@ -22,7 +26,7 @@ pub struct JobPlanner<'a> {
 impl JobPlanner<'_> {
     /// Plans at most `steps_max` steps of a job, and makes the chosen ones its bundle.
     pub fn choose_bundle(&self, job: &mut Job, steps_max: usize) -> Plan {
-        // Without space, each step needs its own verdict.
+        // While writes that grow the data are refused, each step needs its own verdict.
         let may_bundle = job.caller.level.rules().has_pipelines
             && job.caller.growth_refusal.is_none()
             && job.consistency != ReadConsistency::Local;
@@ -42,8 +46,8 @@ impl JobPlanner<'_> {
         plan([step].into_iter(), |_| None, self.rule)
     }
 
-    /// The plan for those of the steps that can be staged. `None` if it would take no script:
-    /// plain commands go as an ordinary request.
+    /// The plan for the first steps that can be in a bundle. `None` if the plan would hold no
+    /// script: plain commands go as an ordinary request.
     fn plan_bundle<'s>(&self, steps: impl Iterator<Item = &'s Step>) -> Option<Plan> {
         let mut staged: Vec<(PlanStep, usize)> = Vec::new();
         let mut load = StagedLoad::default();
@@ -84,7 +88,7 @@ impl JobPlanner<'_> {
         if self.is_refused { Destination::Transaction } else { Destination::Anywhere }
     }
 
-    /// About the bytes of a step in a bundle. `None` if it cannot be in one.
+    /// The approximate size of a step in a bundle. `None` if the step cannot be in a bundle.
     fn staged_bytes(&self, step: &Step) -> Option<usize> {
         match step {
             Step::Run(call) => {
@@ -101,7 +105,7 @@ impl JobPlanner<'_> {
     }
 }
 
-/// The destination of a step that also has a key of this owner.
+/// The destination of a step after adding a key of this owner.
 fn with_key(destination: Destination, owner: GroupId) -> Destination {
     match destination {
         Destination::Anywhere => Destination::Group(owner),
@@ -110,6 +114,7 @@ fn with_key(destination: Destination, owner: GroupId) -> Destination {
     }
 }
 
+/// True if these encoded commands can be executed ahead of the log, together with scripts.
 fn can_be_staged(commands: &[u8]) -> bool {
     Command::decode_all(commands).flatten().all(|command| match command {
         Command::Exec(exec) => exec.watched.is_empty() && can_be_staged(exec.commands),

@@ -1,5 +1,7 @@
-//! The jobs of queries that select time series by their labels. A [`LabelScope`] takes the place
-//! of the definition of an index.
+//! Runs the queries that select time series by their labels, such as TS.MRANGE. Like a search, such
+//! a query has two halves: each Raft group computes a *partial* result for its slots, and the
+//! client's node merges the partials. A [`LabelScope`] takes the place of the definition of an
+//! index.
 
 use std::sync::Arc;
 
@@ -33,6 +35,7 @@ impl Run<'_, '_> {
         self.label_response(call, &request, vec![partial])
     }
 
+    /// Computes this group's encoded partial.
     pub(super) fn label_share(
         &mut self,
         query: &SearchQuery,
@@ -47,6 +50,7 @@ impl Run<'_, '_> {
         Ok(SearchEnd::Share(Share::Done { slots, partial: encoded.into() }))
     }
 
+    /// Merges the `parts` (the scope, then the partials) into the client's reply.
     pub(super) fn label_merge(
         &mut self,
         call: &SearchCall,
@@ -60,7 +64,8 @@ impl Run<'_, '_> {
         self.label_response(call, &LabelQuery::parse(&words).map_err(Stop::Fail)?, partials)
     }
 
-    /// Runs a query on the `wanted` slots that this group serves. Returns these too.
+    /// Runs a query on those `wanted` slots that this group serves. Returns the partial and those
+    /// slots.
     fn label_partial(
         &mut self,
         query: &SearchQuery,
@@ -69,7 +74,7 @@ impl Run<'_, '_> {
         wanted: &SlotSet,
     ) -> Result<(LabelPartial, SlotSet), Stop> {
         let (store, database) = (self.cx.store, scope.database);
-        // A prepared transaction may make a series of any key.
+        // A prepared transaction may create a series at any key of the database.
         let covers = |key: &[u8]| Database::of(key) == database;
         self.readiness.position(store, &covers, query.is_strong).map_err(Stop::Wait)?;
         let snapshot = SeriesSnapshot::new(store, database, &request.filter, request.is_latest());
