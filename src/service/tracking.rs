@@ -43,7 +43,7 @@ const CHANGES_MAX: usize = 256;
 /// The tracked keys of a node's clients. `L` is a handle by which a client gets messages.
 #[derive(Debug)]
 pub struct TrackedKeys<L> {
-    clients: BTreeMap<u64, Client<L>>,
+    clients: BTreeMap<u64, TrackingClient<L>>,
     /// For each key, the clients that may cache it, in ascending order.
     keys: BTreeMap<Key, Vec<u64>>,
     prefixes: BTreeMap<Arc<[u8]>, CompactMap<u64, ()>>,
@@ -73,7 +73,7 @@ pub fn stale_after(changes: &[Change], hidden: &[Key]) -> Stale {
 
 /// A client that tracks keys.
 #[derive(Debug)]
-struct Client<L> {
+struct TrackingClient<L> {
     /// The client's options, each with the handle of its receiver. All but the last are former
     /// options, which hold only for unanswered requests.
     options: Vec<(L, Tracking)>,
@@ -125,18 +125,19 @@ pub struct TrackingLimits {
     pub bytes_max: usize,
 }
 
-impl<L: Clone> Client<L> {
+impl<L: Clone> TrackingClient<L> {
     fn prefixes(&self) -> impl Iterator<Item = &Value> {
         self.options.iter().filter_map(|(_, tracking)| tracking.prefixes.as_ref()).flatten()
     }
 
     /// Adds the handle of each distinct receiver among the options that a message `concerns`.
-    fn add_ways(&self, ways: &mut Vec<L>, concerns: &dyn Fn(&Tracking) -> bool) {
-        for (at, (way, own)) in self.options.iter().enumerate() {
+    fn add_receivers(&self, receivers: &mut Vec<L>, concerns: &dyn Fn(&Tracking) -> bool) {
+        for (at, (receiver, own)) in self.options.iter().enumerate() {
             let mut earlier = self.options[..at].iter();
-            if concerns(own) && !earlier.any(|(_, it)| it.redirect == own.redirect && concerns(it))
+            if concerns(own)
+                && !earlier.any(|(_, other)| other.redirect == own.redirect && concerns(other))
             {
-                ways.push(way.clone());
+                receivers.push(receiver.clone());
             }
         }
     }
@@ -173,20 +174,20 @@ impl<L: Clone> TrackedKeys<L> {
     /// Replaces the tracking options of a client. `None` removes the client. With the last client
     /// all keys go too, because no thread reports changes to an unused table. `receiver` leads to
     /// the client, or to the client that it redirects its messages to.
-    pub fn change(&mut self, id: u64, way: L, tracking: Option<Tracking>) {
+    pub fn change(&mut self, id: u64, receiver: L, tracking: Option<Tracking>) {
         let mut client = self.take_client(id);
         client.options.pop();
         match tracking {
-            Some(tracking) => client.options.push((way, tracking)),
+            Some(tracking) => client.options.push((receiver, tracking)),
             None => client.options.clear(),
         }
         self.put_client(id, client);
     }
 
     /// Gives a client new options. Its former options hold too, until [`TrackedKeys::end_former`].
-    pub fn overlap(&mut self, id: u64, way: L, tracking: Tracking) {
+    pub fn overlap(&mut self, id: u64, receiver: L, tracking: Tracking) {
         let mut client = self.take_client(id);
-        client.options.push((way, tracking));
+        client.options.push((receiver, tracking));
         self.put_client(id, client);
     }
 
@@ -200,8 +201,8 @@ impl<L: Clone> TrackedKeys<L> {
     }
 
     /// Removes a client and its prefixes. An unknown client is returned without options.
-    fn take_client(&mut self, id: u64) -> Client<L> {
-        let unknown = Client { options: Vec::new(), writes: BTreeMap::new() };
+    fn take_client(&mut self, id: u64) -> TrackingClient<L> {
+        let unknown = TrackingClient { options: Vec::new(), writes: BTreeMap::new() };
         let client = self.clients.remove(&id).unwrap_or(unknown);
         for prefix in client.prefixes() {
             self.prefix_bytes -= tree_bytes::<Value>(1);
@@ -217,7 +218,7 @@ impl<L: Clone> TrackedKeys<L> {
         client
     }
 
-    fn put_client(&mut self, id: u64, client: Client<L>) {
+    fn put_client(&mut self, id: u64, client: TrackingClient<L>) {
         for prefix in client.prefixes() {
             let ids = self.prefixes.entry(Arc::from(&**prefix)).or_insert_with(|| {
                 self.prefix_bytes += distinct_prefix_bytes(prefix);
@@ -248,8 +249,10 @@ impl<L: Clone> TrackedKeys<L> {
 
     /// The memory that a client's prefixes would take if no other client shared them.
     pub fn prefix_bytes_of(&self, id: u64) -> usize {
-        let prefixes = self.clients.get(&id).into_iter().flat_map(Client::prefixes);
-        prefixes.map(|it| distinct_prefix_bytes(it) + ITEM_BYTES + tree_bytes::<Value>(1)).sum()
+        let prefixes = self.clients.get(&id).into_iter().flat_map(TrackingClient::prefixes);
+        prefixes
+            .map(|prefix| distinct_prefix_bytes(prefix) + ITEM_BYTES + tree_bytes::<Value>(1))
+            .sum()
     }
 
     /// The tracking options of a client.
@@ -345,7 +348,7 @@ impl<L: Clone> TrackedKeys<L> {
         let Some((ref key, ids)) = self.keys.remove_entry(key) else { return };
         self.items -= ids.len();
         self.key_bytes -= key.len();
-        let (mut ways, mut kept) = (Vec::new(), Vec::new());
+        let (mut receivers, mut kept) = (Vec::new(), Vec::new());
         let tracks_reads = |tracking: &Tracking| tracking.prefixes.is_none();
         for id in ids {
             // The client may have left, or may have changed to broadcast mode.
@@ -356,7 +359,7 @@ impl<L: Clone> TrackedKeys<L> {
                 continue;
             };
             if change.is_none_or(|source| !client.may_write(key, source)) {
-                client.add_ways(&mut ways, &tracks_reads);
+                client.add_receivers(&mut receivers, &tracks_reads);
             } else if client.writes[key].is_read {
                 kept.push(id);
             }
@@ -366,8 +369,8 @@ impl<L: Clone> TrackedKeys<L> {
             kept.shrink_to_fit();
             self.keys.insert(key.clone(), kept);
         }
-        if !ways.is_empty() {
-            tell(Some(vec![key.clone()]), ways);
+        if !receivers.is_empty() {
+            tell(Some(vec![key.clone()]), receivers);
         }
     }
 
@@ -386,26 +389,26 @@ impl<L: Clone> TrackedKeys<L> {
             });
         }
         for (prefix, keys) in changed {
-            let mut ways = Vec::new();
+            let mut receivers = Vec::new();
             let has_prefix = |tracking: &Tracking| {
                 tracking.prefixes.as_ref().is_some_and(|own| own.contains(&*prefix))
             };
             for id in self.prefixes.get(&prefix).into_iter().flat_map(CompactMap::keys) {
                 let Some(client) = self.clients.get_mut(id) else { continue };
                 if client.writes.is_empty() {
-                    client.add_ways(&mut ways, &has_prefix);
+                    client.add_receivers(&mut receivers, &has_prefix);
                     continue;
                 }
                 let others = keys.iter().filter(|key| !client.may_write(key, source)).cloned();
                 let others = distinct(others.collect());
                 if !others.is_empty() {
                     let mut own = Vec::new();
-                    client.add_ways(&mut own, &has_prefix);
+                    client.add_receivers(&mut own, &has_prefix);
                     tell(Some(others), own);
                 }
             }
-            if !ways.is_empty() {
-                tell(Some(distinct(keys)), ways);
+            if !receivers.is_empty() {
+                tell(Some(distinct(keys)), receivers);
             }
         }
     }
@@ -413,10 +416,10 @@ impl<L: Clone> TrackedKeys<L> {
     /// Reports that all keys may have changed.
     pub fn all_changed(&mut self, mut tell: impl FnMut(Stale, Vec<L>)) {
         self.forget_all();
-        let mut ways = Vec::new();
-        self.clients.values().for_each(|client| client.add_ways(&mut ways, &|_| true));
-        if !ways.is_empty() {
-            tell(None, ways);
+        let mut receivers = Vec::new();
+        self.clients.values().for_each(|client| client.add_receivers(&mut receivers, &|_| true));
+        if !receivers.is_empty() {
+            tell(None, receivers);
         }
     }
 
@@ -451,9 +454,9 @@ impl<L: Clone> TrackedKeys<L> {
             has_later_run
         });
         if !told.is_empty() {
-            let mut ways = Vec::new();
-            client.add_ways(&mut ways, &|_| true);
-            tell(Some(told), ways);
+            let mut receivers = Vec::new();
+            client.add_receivers(&mut receivers, &|_| true);
+            tell(Some(told), receivers);
         }
     }
 
@@ -484,243 +487,4 @@ fn distinct(mut keys: Vec<Key>) -> Vec<Key> {
 }
 
 #[cfg(test)]
-mod tests {
-    use std::collections::BTreeSet;
-
-    use super::*;
-
-    /// The table, and all messages since the last check as `client: keys`.
-    #[derive(Default)]
-    struct Table {
-        tracked: TrackedKeys<u64>,
-        said: Vec<String>,
-        /// Each change is an entry of its own.
-        applied: Index,
-    }
-
-    fn keys(names: &str) -> Vec<Key> {
-        names.split_whitespace().map(|name| Key::from(name.as_bytes())).collect()
-    }
-
-    /// Records each message and its receivers.
-    fn hear(said: &mut Vec<String>) -> impl FnMut(Stale, Vec<u64>) {
-        |stale, ways| {
-            let names = |keys: Vec<Key>| {
-                let names = keys.iter().map(|key| String::from_utf8_lossy(key).into_owned());
-                names.collect::<Vec<_>>().join(" ")
-            };
-            let words = stale.map_or("all".into(), names);
-            said.extend(ways.iter().map(|way| format!("{way}: {words}")));
-        }
-    }
-
-    impl Table {
-        fn track(&mut self, id: u64, tracking: Tracking) {
-            self.tracked.change(id, id, Some(tracking));
-        }
-
-        fn broadcast(&mut self, id: u64, prefixes: &str, no_loop: bool) {
-            let prefixes = Some(keys(prefixes).into_iter().collect());
-            self.track(id, Tracking { prefixes, no_loop, ..Tracking::default() });
-        }
-
-        fn read(&mut self, id: u64, names: &str) {
-            self.tracked.note(id, &RunKeys { read: keys(names), ..RunKeys::default() });
-        }
-
-        fn write(&mut self, id: u64, names: &str) {
-            self.tracked.note(id, &RunKeys { written: keys(names), ..RunKeys::default() });
-        }
-
-        #[track_caller]
-        fn change(&mut self, names: &str, expected: &[&str]) {
-            self.applied += 1;
-            let source = ChangeSource::Entry(self.applied);
-            self.tracked.changed(&keys(names), source, hear(&mut self.said));
-            self.expect(expected);
-        }
-
-        #[track_caller]
-        fn end_writes(&mut self, id: u64, entry: Index, expected: &[&str]) {
-            self.tracked.end_writes(id, 0, &[ChangeSource::Entry(entry)], hear(&mut self.said));
-            self.expect(expected);
-        }
-
-        #[track_caller]
-        fn expect(&mut self, expected: &[&str]) {
-            assert_eq!(std::mem::take(&mut self.said), expected);
-        }
-
-        /// The numbers of keys and of registered clients.
-        fn counts(&self) -> (usize, usize) {
-            let TrackingCounts { keys, items, .. } = self.tracked.counts();
-            (keys, items)
-        }
-    }
-
-    #[test]
-    fn a_client_hears_once_of_a_key_that_it_has_read() {
-        let mut table = Table::default();
-        table.read(1, "a");
-        assert_eq!(table.counts(), (0, 0), "a client that tracks nothing is not noted");
-        table.track(1, Tracking::default());
-        table.track(2, Tracking::default());
-        table.read(1, "a b a");
-        table.read(2, "a");
-        assert_eq!(table.counts(), (2, 3));
-        table.change("a c", &["1: a", "2: a"]);
-        table.change("a", &[]);
-        table.read(1, "a");
-        table.tracked.change(1, 1, None);
-        table.change("a b", &[]);
-        assert_eq!((table.counts(), table.tracked.bytes()), ((0, 0), 0));
-        table.read(2, "a");
-        table.tracked.all_changed(hear(&mut table.said));
-        table.expect(&["2: all"]);
-        assert_eq!((table.counts(), table.tracked.bytes()), ((0, 0), 0));
-        table.change("a", &[]);
-    }
-
-    #[test]
-    fn former_options_hold_beside_the_new_ones_until_they_end() {
-        let mut table = Table::default();
-        table.broadcast(1, "p", false);
-        table.tracked.overlap(1, 1, Tracking::default());
-        table.tracked.overlap(1, 2, Tracking { redirect: Some(2), ..Tracking::default() });
-        table.tracked.all_changed(hear(&mut table.said));
-        table.expect(&["1: all", "2: all"]);
-        for told in [&["1: a", "2: a", "1: p"][..], &["1: a", "2: a"], &["2: a"], &["2: a"]] {
-            table.read(1, "a");
-            table.change("a p", told);
-            table.tracked.end_former(1);
-        }
-        assert_eq!(table.tracked.counts().prefixes, 0);
-    }
-
-    #[test]
-    fn the_last_client_takes_all_keys_along() {
-        let mut table = Table::default();
-        table.track(1, Tracking::default());
-        table.track(2, Tracking::default());
-        table.read(1, "a b");
-        table.tracked.change(1, 1, None);
-        assert_eq!(table.counts(), (2, 2));
-        table.tracked.change(2, 2, None);
-        assert_eq!((table.counts(), table.tracked.bytes()), ((0, 0), 0));
-    }
-
-    #[test]
-    fn a_prefix_has_one_message_with_all_its_keys() {
-        let mut table = Table::default();
-        table.broadcast(1, "a: b:", false);
-        table.broadcast(2, "a:", false);
-        table.broadcast(3, "a:x ab", false);
-        table.change("a:2 c:1 b:1 a:1 a a:2", &["1: a:1 a:2", "2: a:1 a:2", "1: b:1"]);
-        table.change("a:xy abc", &["1: a:xy", "2: a:xy", "3: a:xy", "3: abc"]);
-        assert_eq!(table.tracked.counts().prefixes, 4);
-        table.tracked.change(2, 2, None);
-        table.broadcast(1, "b:", false);
-        table.tracked.change(
-            4,
-            4,
-            Some(Tracking {
-                prefixes: Some(BTreeSet::from([Value::from(&b""[..])])),
-                ..Tracking::default()
-            }),
-        );
-        table.change("a:1 b:2", &["4: a:1 b:2", "1: b:2"]);
-        assert_eq!(table.tracked.counts().prefixes, 4);
-    }
-
-    #[test]
-    fn no_client_hears_of_its_own_changes_unless_they_may_be_those_of_others() {
-        let mut table = Table::default();
-        table.broadcast(1, "k", true);
-        table.broadcast(2, "k", true);
-        table.write(1, "k1");
-        table.change("k1 k2", &["1: k2", "2: k1 k2"]);
-        table.end_writes(1, 1, &[]);
-        table.change("k1", &["1: k1", "2: k1"]);
-        table.write(1, "k1 k2 k3");
-        table.change("k1 k3", &["2: k1 k3"]);
-        table.change("k1", &["2: k1"]);
-        table.end_writes(1, 3, &["1: k1"]);
-        table.write(1, "k1 k2");
-        table.change("k1", &["2: k1"]);
-        // Its own entry has changed nothing.
-        table.end_writes(1, 0, &["1: k1"]);
-        table.track(3, Tracking { no_loop: true, ..Tracking::default() });
-        table.read(3, "x y");
-        table.write(3, "x");
-        table.change("x", &[]);
-        table.change("y", &["3: y"]);
-        table.end_writes(3, 6, &[]);
-    }
-
-    #[test]
-    fn each_run_in_flight_accounts_for_its_own_entry() {
-        let mut table = Table::default();
-        table.broadcast(1, "k", true);
-        for number in 1..=3 {
-            table.tracked.note(1, &RunKeys { written: keys("k"), number, ..RunKeys::default() });
-        }
-        (1..=4).for_each(|_| table.change("k", &[]));
-        for (run, entry, told) in [(1, 1, &[][..]), (2, 3, &["1: k"][..]), (3, 4, &[][..])] {
-            table.tracked.end_writes(1, run, &[ChangeSource::Entry(entry)], hear(&mut table.said));
-            table.expect(told);
-        }
-        table.change("k", &["1: k"]);
-    }
-
-    #[test]
-    fn a_read_after_an_own_write_in_flight_stays_tracked() {
-        let mut table = Table::default();
-        table.track(1, Tracking { no_loop: true, ..Tracking::default() });
-        table.write(1, "k");
-        table.read(1, "k");
-        table.change("k", &[]);
-        table.end_writes(1, 1, &[]);
-        table.change("k", &["1: k"]);
-        assert_eq!((table.counts(), table.tracked.bytes()), ((0, 0), 0));
-    }
-
-    #[test]
-    fn keys_beyond_the_bounds_are_forgotten_in_turn_and_clients_hear_of_it() {
-        let mut table = Table::default();
-        table.track(1, Tracking { no_loop: true, ..Tracking::default() });
-        table.read(1, "a b c d");
-        table.write(1, "a");
-        let limit = |table: &mut Table, keys_max, bytes_max| {
-            let limits = TrackingLimits { keys_max, bytes_max };
-            table.tracked.evict_excess(limits, hear(&mut table.said));
-        };
-        limit(&mut table, 4, usize::MAX);
-        table.expect(&[]);
-        limit(&mut table, 2, usize::MAX);
-        table.expect(&["1: a", "1: b"]);
-        table.read(1, "a b");
-        limit(&mut table, 2, usize::MAX);
-        table.expect(&["1: c", "1: d"]);
-        let bytes = table.tracked.bytes();
-        table.read(1, "c");
-        limit(&mut table, usize::MAX, bytes);
-        table.expect(&["1: a"]);
-        limit(&mut table, usize::MAX, 0);
-        table.expect(&["1: b", "1: c"]);
-        assert_eq!((table.counts(), table.tracked.bytes()), ((0, 0), 0));
-    }
-
-    #[test]
-    fn a_key_that_never_changes_does_not_gather_clients_that_have_left() {
-        let mut table = Table::default();
-        for id in 0..1_000 {
-            table.track(id, Tracking::default());
-            table.read(id, "a");
-            table.tracked.change(id, id, None);
-        }
-        assert!(table.counts().1 <= LEFT_MAX + 2, "{:?}", table.counts());
-        table.track(2_000, Tracking::default());
-        table.read(2_000, "a");
-        table.change("a", &["2000: a"]);
-    }
-}
+mod tests;

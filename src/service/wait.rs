@@ -117,18 +117,18 @@ impl<L> Default for WaitingForReplicas<L> {
 
 impl<L> WaitingForReplicas<L> {
     /// Adds a client, or gives it a new goal.
-    pub fn add(&mut self, id: u64, way: L, wait: &Wait) {
+    pub fn add(&mut self, id: u64, handle: L, wait: &Wait) {
         self.remove(id);
         let goal = (wait.replicas, wait.index);
-        self.clients.insert(id, (way, goal));
+        self.clients.insert(id, (handle, goal));
         self.goals.insert((goal, id));
     }
 
     /// Removes a client, if it is here.
     pub fn remove(&mut self, id: u64) -> Option<L> {
-        let (way, goal) = self.clients.remove(&id)?;
+        let (handle, goal) = self.clients.remove(&id)?;
         self.goals.remove(&(goal, id));
-        Some(way)
+        Some(handle)
     }
 
     /// True if no client waits.
@@ -139,15 +139,15 @@ impl<L> WaitingForReplicas<L> {
     /// Removes the clients whose goal is reached, and returns their handles. `held` comes from
     /// [`held_indexes`].
     pub fn reached(&mut self, held: &[Index]) -> Vec<L> {
-        let mut ways = Vec::new();
+        let mut handles = Vec::new();
         for (replicas, held) in (0..).zip(held) {
             while let Some((_, id)) =
                 self.goals.range(((replicas, 0), 0)..=((replicas, *held), u64::MAX)).next()
             {
-                ways.extend(self.remove(*id));
+                handles.extend(self.remove(*id));
             }
         }
-        ways
+        handles
     }
 }
 

@@ -14,10 +14,11 @@
 //!    node has applied all that was committed before. So `block_on_keys` queues the client, and its
 //!    loop forgets it.
 //! 2. The apply thread reports the keys of an `LPUSH` to `changed`. The thread `pop` proposes pops
-//!    for the clients in front, all in one request (`src/service/blocking/pops.rs:next_work`).
-//! 3. The outcomes come back in that order, and `src/service/blocking/pops.rs:answered` wakes the
-//!    clients. If a client has left, `src/service/blocking/pops/returns.rs:put_back` returns its
-//!    element.
+//!    for the clients in front, all in one request
+//!    (`src/service/blocking/pops/proposing.rs:next_work`).
+//! 3. The outcomes come back in that order, and `src/service/blocking/pops/answers.rs:answered`
+//!    wakes the clients. If a client has left, `src/service/blocking/pops/returns.rs:put_back`
+//!    returns its element.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};

@@ -83,7 +83,7 @@ impl ClusterView {
     fn members(&self) -> Vec<ClusterMember> {
         let layout = self.store.layout();
         let others = layout.iter().flat_map(|layout| {
-            layout.remaining().filter(|it| *it != layout.own).map(|it| &layout.groups[&it])
+            layout.remaining().filter(|id| *id != layout.own).map(|id| &layout.groups[&id])
         });
         let of_group = |group: &Group| {
             let log = group.founding.id;
@@ -105,7 +105,8 @@ impl Declarer {
         if !view.is_current || view.metadata_level.is_none() || !view.knows_members() {
             return None;
         }
-        let pending = ClusterSetting::ALL.iter().find_map(|it| self.pending(*it, view))?;
+        let pending =
+            ClusterSetting::ALL.iter().find_map(|setting| self.pending(*setting, view))?;
         Some(pending.command.to_vec().into())
     }
 
@@ -124,7 +125,7 @@ impl Declarer {
         // If the policy was edited together with the upgrade, only the records of the older form
         // show the edit.
         if is_policy && !all.knows_node(setting, self.directory) {
-            let older = self.older_declaration(view).filter(|it| it.verdict == Verdict::Edit);
+            let older = self.older_declaration(view).filter(|older| older.verdict == Verdict::Edit);
             if value.is_none() {
                 dropped = metadata.declared_policies().latest_of(self.directory);
             } else if older.is_some() {
@@ -135,7 +136,7 @@ impl Declarer {
             return None;
         }
         let member = ClusterMember { log: view.group.founding.id, id: self.id };
-        let others = view.members().into_iter().filter(|it| *it != member).collect();
+        let others = view.members().into_iter().filter(|other| *other != member).collect();
         let directory = self.directory;
         let declared = SettingDeclaration { setting, member, directory, value, dropped, others };
         let verdict = all.judge(&declared)?;
@@ -146,14 +147,15 @@ impl Declarer {
     fn value(&self, setting: ClusterSetting) -> Option<Bytes> {
         match setting {
             ClusterSetting::EvictionPolicy => {
-                self.policy.as_ref().map(|it| EvictionPolicies::of(Some(it)).to_bytes())
+                self.policy.as_ref().map(|policy| EvictionPolicies::of(Some(policy)).to_bytes())
             }
             ClusterSetting::EncryptTo => {
-                Some(&self.encryption).filter(|it| !it.is_default()).map(ByteForm::to_bytes)
+                Some(&self.encryption).filter(|keys| !keys.is_default()).map(ByteForm::to_bytes)
             }
-            ClusterSetting::Password => {
-                self.password.filter(|_| self.declares_password).map(|it| it.to_vec().into())
-            }
+            ClusterSetting::Password => self
+                .password
+                .filter(|_| self.declares_password)
+                .map(|digest| digest.to_vec().into()),
         }
     }
 
@@ -169,7 +171,7 @@ impl Declarer {
             }
             ClusterSetting::Password => {
                 let default = store.users().get().get(Users::DEFAULT);
-                self.declares_password && default.is_some_and(|it| !it.passwords.is_empty())
+                self.declares_password && default.is_some_and(|user| !user.passwords.is_empty())
             }
         }
     }
@@ -198,7 +200,7 @@ impl Declarer {
     /// True while the cluster has yet to take this node's edit of `maxmemory-policy`.
     pub fn awaits_policy(&self, view: &ClusterView) -> bool {
         let pending = self.pending(ClusterSetting::EvictionPolicy, view);
-        pending.is_some_and(|it| matches!(it.verdict, Verdict::Edit | Verdict::Withdrawn))
+        pending.is_some_and(|pending| matches!(pending.verdict, Verdict::Edit | Verdict::Withdrawn))
     }
 
     /// True while this node's `requirepass` may yet change the cluster's password.
@@ -222,7 +224,7 @@ impl Declarer {
         // Fall back on a peer's announced keys: the peer has not declared them yet, or cannot at
         // this level.
         let candidates = [own, &*cluster, &view.peer_encryption];
-        Some(candidates.into_iter().find(|it| !it.is_default()).cloned().unwrap_or_default())
+        Some(candidates.into_iter().find(|keys| !keys.is_default()).cloned().unwrap_or_default())
     }
 }
 

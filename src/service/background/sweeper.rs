@@ -82,7 +82,7 @@ fn keep_loadable(keys: &mut Vec<Key>, time: UnixTime, store: &Store) {
     let mut loaded = 0;
     keys.retain(|key| {
         loaded < LOADED_BYTES_MAX
-            && store.load_for_sweep(key, time).map(|it| loaded += it).is_some()
+            && store.load_for_sweep(key, time).map(|bytes| loaded += bytes).is_some()
     });
 }
 
@@ -93,7 +93,7 @@ impl Sweeper {
         let (Some(time), Some(earliest)) = (time, store.due.earliest()) else {
             // A follower searches too. That raises the lower bounds on expiries, by which its reads
             // rule out expired keys.
-            let is_stale = store.due.earliest().is_some_and(|it| it < store.time());
+            let is_stale = store.due.earliest().is_some_and(|earliest| earliest < store.time());
             if is_stale {
                 store.due.search(
                     &store.slots,

@@ -60,7 +60,7 @@ pub const WHOLE_ENTRY: usize = usize::MAX / 4;
 const CONGESTED_BYTES: usize = 4 << 20;
 
 /// Replaces the key of a client that has left. No client has this key.
-const GONE: usize = usize::MAX;
+const DEPARTED_KEY: usize = usize::MAX;
 
 /// The writes of one proposal.
 #[derive(Debug, Default)]
@@ -107,7 +107,7 @@ fn begins_part(requesters: &[Requester], at: usize) -> bool {
 
 /// The contents of a coalesced request.
 #[derive(Debug)]
-enum Contents {
+enum RequestBody {
     Batch(WriteBatch),
     /// Eventual writes.
     Stamp {
@@ -124,20 +124,22 @@ enum Contents {
 
 /// A request that other clients may still join.
 #[derive(Debug)]
-struct Coalesced {
-    contents: Contents,
+struct UnsentRequest {
+    contents: RequestBody,
     /// Ordered by their loops, so that the outcomes of each loop are adjacent.
     requesters: Vec<Requester>,
     /// Set if the request has only one client, which can cancel it.
     token: Option<Arc<dyn CancelToken>>,
 }
 
-impl Coalesced {
+impl UnsentRequest {
     fn class(&self) -> Option<DelayClass> {
         match self.contents {
-            Contents::Batch(_) => Some(DelayClass::Writes),
-            Contents::Read => Some(DelayClass::Reads),
-            Contents::Stamp { .. } | Contents::ReadAfterTick | Contents::Forwarded(_) => None,
+            RequestBody::Batch(_) => Some(DelayClass::Writes),
+            RequestBody::Read => Some(DelayClass::Reads),
+            RequestBody::Stamp { .. } | RequestBody::ReadAfterTick | RequestBody::Forwarded(_) => {
+                None
+            }
         }
     }
 
@@ -145,7 +147,7 @@ impl Coalesced {
     /// answered earlier.
     fn delay_until(&self, delay: &CommitDelay) -> Option<Now> {
         let is_small = match &self.contents {
-            Contents::Batch(batch) => {
+            RequestBody::Batch(batch) => {
                 batch.commands < SMALL_COUNT
                     && batch.bytes < SMALL_BYTES
                     && !batch.is_long()
@@ -168,13 +170,13 @@ fn is_long(run: &Bytes) -> bool {
 
 /// The positions of a loop's clients among the requesters of one request.
 fn of_loop(requesters: &[Requester], io_loop: usize) -> Range<usize> {
-    let start = requesters.partition_point(|it| it.client.io_loop < io_loop);
-    start..requesters.partition_point(|it| it.client.io_loop <= io_loop)
+    let start = requesters.partition_point(|requester| requester.client.io_loop < io_loop);
+    start..requesters.partition_point(|requester| requester.client.io_loop <= io_loop)
 }
 
 /// A submitted request whose answer some event loops have yet to take.
 #[derive(Debug)]
-struct Waiting {
+struct SentRequest {
     handle: RequestHandle,
     class: Option<DelayClass>,
     /// The clients of the loops that have not taken their shares.
@@ -223,8 +225,8 @@ pub struct Coalescer {
     /// The length of all writes without an answer.
     write_bytes: usize,
     /// The requests that are not submitted yet.
-    coalesced: Vec<Coalesced>,
-    waiting: BTreeMap<Ticket, Waiting>,
+    coalesced: Vec<UnsentRequest>,
+    waiting: BTreeMap<Ticket, SentRequest>,
     /// The tickets in `waiting` that may still time out. A higher ticket has no earlier deadline.
     timed: BTreeSet<Ticket>,
     next_ticket: Ticket,
@@ -270,7 +272,7 @@ impl Coalescer {
     /// True if an answer belongs to a request that waits here.
     pub fn is_addressed(&self, reply_to: &ReplyTo) -> bool {
         let waiting = self.waiting.get(&reply_to.ticket);
-        waiting.is_some_and(|it| Arc::ptr_eq(&it.reply_to.inbox, &reply_to.inbox))
+        waiting.is_some_and(|waiting| Arc::ptr_eq(&waiting.reply_to.inbox, &reply_to.inbox))
     }
 
     /// The number of clients that still wait for the answer to a request.
@@ -293,20 +295,21 @@ impl Coalescer {
             }
             Request::Forwarded(request) => {
                 self.begin(
-                    Contents::Forwarded(request),
+                    RequestBody::Forwarded(request),
                     Requester { count: usize::MAX, ..requester },
                 );
             }
-            Request::ReadAfterTick => self.begin(Contents::ReadAfterTick, requester),
+            Request::ReadAfterTick => self.begin(RequestBody::ReadAfterTick, requester),
             Request::Read => {
-                let is_read = |request: &&mut Coalesced| matches!(request.contents, Contents::Read);
+                let is_read =
+                    |request: &&mut UnsentRequest| matches!(request.contents, RequestBody::Read);
                 match self.coalesced.iter_mut().find(is_read) {
                     // One ReadIndex serves every read that waits when it begins (thesis §6.4).
-                    Some(Coalesced { requesters, .. }) => {
+                    Some(UnsentRequest { requesters, .. }) => {
                         let at = of_loop(requesters, requester.client.io_loop).end;
                         requesters.insert(at, requester);
                     }
-                    None => self.begin(Contents::Read, requester),
+                    None => self.begin(RequestBody::Read, requester),
                 }
             }
         }
@@ -347,7 +350,7 @@ impl Coalescer {
             let index = self.batch_for(&run, count);
             (index, of_loop(&self.coalesced[index].requesters, client.io_loop).end)
         };
-        let Coalesced { contents: Contents::Batch(batch), requesters, .. } =
+        let UnsentRequest { contents: RequestBody::Batch(batch), requesters, .. } =
             &mut self.coalesced[index]
         else {
             unreachable!("both searches find batches");
@@ -363,19 +366,22 @@ impl Coalescer {
     /// The index of a batch into which this run fits. Begins a new batch if necessary.
     fn batch_for(&mut self, run: &Bytes, count: usize) -> usize {
         // Try only the latest batch: an earlier one was full, and most likely is still.
-        let is_short = |request: &Coalesced| matches!(&request.contents, Contents::Batch(batch) if !batch.is_long());
+        let is_short = |request: &UnsentRequest| match &request.contents {
+            RequestBody::Batch(batch) => !batch.is_long(),
+            _ => false,
+        };
         let latest = self.coalesced.iter().rposition(is_short);
         if let Some(index) = latest.filter(|index| self.has_capacity(*index, run, count)) {
             return index;
         }
-        let contents = Contents::Batch(WriteBatch::default());
+        let contents = RequestBody::Batch(WriteBatch::default());
         let requesters = self.spare.pop().unwrap_or_default();
-        self.coalesced.push(Coalesced { contents, requesters, token: None });
+        self.coalesced.push(UnsentRequest { contents, requesters, token: None });
         self.coalesced.len() - 1
     }
 
     fn has_capacity(&self, index: usize, run: &Bytes, count: usize) -> bool {
-        let Contents::Batch(batch) = &self.coalesced[index].contents else { return false };
+        let RequestBody::Batch(batch) = &self.coalesced[index].contents else { return false };
         !is_long(run)
             && !batch.is_long()
             && batch.bytes + run.len() <= self.bytes_max
@@ -385,9 +391,14 @@ impl Coalescer {
     /// The index of the batch with the client's unsent writes, and the position after them.
     fn unsent_write(&self, client: LoopClient) -> Option<(usize, usize)> {
         let all = self.coalesced.iter().enumerate();
-        all.filter(|(_, it)| it.class() == Some(DelayClass::Writes)).find_map(|(index, batch)| {
-            Some((index, batch.requesters.iter().rposition(|it| it.client == client)? + 1))
-        })
+        all.filter(|(_, request)| request.class() == Some(DelayClass::Writes)).find_map(
+            |(index, batch)| {
+                Some((
+                    index,
+                    batch.requesters.iter().rposition(|requester| requester.client == client)? + 1,
+                ))
+            },
+        )
     }
 
     /// The part that holds the client's latest write. `None` until that write is submitted.
@@ -423,7 +434,7 @@ impl Coalescer {
     /// Lets the client's unsent writes leave without a delay.
     pub fn hurry(&self, client: LoopClient) {
         if let Some((index, _)) = self.unsent_write(client)
-            && let Contents::Batch(batch) = &self.coalesced[index].contents
+            && let RequestBody::Batch(batch) = &self.coalesced[index].contents
         {
             batch.is_urgent.set(true);
         }
@@ -439,15 +450,16 @@ impl Coalescer {
     pub fn forget(&mut self, client: LoopClient) {
         let unsent = self.coalesced.iter_mut().map(|it| &mut it.requesters);
         let sent = self.waiting.values_mut().map(|it| &mut it.requesters);
-        for requester in unsent.chain(sent).flatten().filter(|it| it.client == client) {
-            requester.client.key = GONE;
+        for requester in unsent.chain(sent).flatten().filter(|requester| requester.client == client)
+        {
+            requester.client.key = DEPARTED_KEY;
         }
     }
 
     fn add_stamp(&mut self, requester: Requester, mut more: Vec<Write>) {
         let len = more.iter().map(Write::encoded_len).sum::<usize>();
         for request in self.coalesced.iter_mut().rev() {
-            let Contents::Stamp { writes, bytes } = &mut request.contents else { continue };
+            let RequestBody::Stamp { writes, bytes } = &mut request.contents else { continue };
             // A stamping costs no message and no sync, so loops would gain nothing by sharing one.
             if request.requesters[0].client.io_loop != requester.client.io_loop {
                 continue;
@@ -460,13 +472,13 @@ impl Coalescer {
             request.requesters.push(requester);
             return;
         }
-        self.begin(Contents::Stamp { writes: more, bytes: len }, requester);
+        self.begin(RequestBody::Stamp { writes: more, bytes: len }, requester);
     }
 
-    fn begin(&mut self, contents: Contents, requester: Requester) {
+    fn begin(&mut self, contents: RequestBody, requester: Requester) {
         let mut requesters = self.spare.pop().unwrap_or_default();
         requesters.push(requester);
-        self.coalesced.push(Coalesced { contents, requesters, token: None });
+        self.coalesced.push(UnsentRequest { contents, requesters, token: None });
     }
 
     /// The number of clients whose requests are not sent yet.
@@ -492,23 +504,24 @@ impl Coalescer {
         let deadline = now + self.timeout;
         let (mut requests, mut sent) = (Vec::new(), Vec::new());
         let before = self.delay;
-        let due = self.coalesced.extract_if(.., |it| it.is_due(now, &before));
+        let due = self.coalesced.extract_if(.., |request| request.is_due(now, &before));
         for (ticket, coalesced) in (self.next_ticket..).zip(due) {
-            let (class, Coalesced { contents, requesters, token }) = (coalesced.class(), coalesced);
+            let (class, UnsentRequest { contents, requesters, token }) =
+                (coalesced.class(), coalesced);
             if let Some(class) = class {
                 self.delay.sent(class, now, requesters.len());
             }
             let (mut bytes, mut has_boundaries) = (0, self.has_boundaries);
             let request = match contents {
-                Contents::Batch(mut batch) => {
+                RequestBody::Batch(mut batch) => {
                     batch.has_boundaries |= has_boundaries;
                     (bytes, has_boundaries) = (batch.bytes, batch.has_boundaries);
                     Request::Write(batch.encode(&requesters))
                 }
-                Contents::Stamp { writes, .. } => Request::Stamp(writes),
-                Contents::Read => Request::Read,
-                Contents::ReadAfterTick => Request::ReadAfterTick,
-                Contents::Forwarded(request) => Request::Forwarded(request),
+                RequestBody::Stamp { writes, .. } => Request::Stamp(writes),
+                RequestBody::Read => Request::Read,
+                RequestBody::ReadAfterTick => Request::ReadAfterTick,
+                RequestBody::Forwarded(request) => Request::Forwarded(request),
             };
             let mut inbox = inbox_for(&self.loops, &requesters);
             if let Some(token) = token {
@@ -516,7 +529,7 @@ impl Coalescer {
             }
             let reply_to = ReplyTo { inbox, ticket, deadline };
             requests.push((request, reply_to.clone()));
-            let waiting = move |handle| Waiting { handle, class, requesters, reply_to, bytes };
+            let waiting = move |handle| SentRequest { handle, class, requesters, reply_to, bytes };
             sent.push((waiting, has_boundaries));
         }
         // Answers may be in the inboxes before `ask` returns. None is lost: a loop needs the
@@ -565,7 +578,7 @@ impl Coalescer {
             requesters.extend(waiting.requesters.drain(own));
             requesters
         } else {
-            let Waiting { requesters, bytes, .. } = self.waiting.remove(&ticket)?;
+            let SentRequest { requesters, bytes, .. } = self.waiting.remove(&ticket)?;
             self.write_bytes -= bytes;
             self.timed.remove(&ticket);
             requesters
@@ -579,14 +592,16 @@ impl Coalescer {
     /// Takes the requests that have timed out at `now`.
     pub fn take_overdue(&mut self, now: Now) -> OverdueRequests {
         let mut overdue = Vec::new();
-        while let Some(waiting) = self.oldest_timed().filter(|it| it.reply_to.deadline <= now) {
+        while let Some(waiting) =
+            self.oldest_timed().filter(|oldest| oldest.reply_to.deadline <= now)
+        {
             overdue.push((waiting.handle, waiting.reply_to.clone()));
             self.timed.pop_first();
         }
         OverdueRequests(overdue)
     }
 
-    fn oldest_timed(&self) -> Option<&Waiting> {
+    fn oldest_timed(&self) -> Option<&SentRequest> {
         self.waiting.get(self.timed.first()?)
     }
 
@@ -594,8 +609,8 @@ impl Coalescer {
     /// own requests ends. Check [`is_due`](Self::is_due) along with it.
     pub fn deadline(&self, io_loop: usize) -> Option<Now> {
         let has_share = |requesters: &[Requester]| !of_loop(requesters, io_loop).is_empty();
-        let delayed = self.coalesced.iter().filter(|it| has_share(&it.requesters));
-        let delays = delayed.filter_map(|it| it.delay_until(&self.delay));
+        let delayed = self.coalesced.iter().filter(|request| has_share(&request.requesters));
+        let delays = delayed.filter_map(|request| request.delay_until(&self.delay));
         delays.chain(self.oldest_timed().map(|waiting| waiting.reply_to.deadline)).min()
     }
 

@@ -81,7 +81,7 @@ struct Seat {
 
 /// The pops of one node at one queue in one entry, counted by where they found an element.
 #[derive(Clone, Copy, Debug, Default)]
-struct Tally {
+struct PopTally {
     here: usize,
     at_other_key: usize,
     nothing: usize,
@@ -90,7 +90,7 @@ struct Tally {
 impl Turns {
     /// Updates the seats from the pops of an applied entry that `proposer` has proposed.
     pub fn note(&mut self, proposer: Contender, attempts: &[PopAttempt]) {
-        let mut tallies: BTreeMap<_, Tally> = BTreeMap::new();
+        let mut tallies: BTreeMap<_, PopTally> = BTreeMap::new();
         for &PopAttempt { queue, caller, found } in attempts {
             let contender = caller.map_or(proposer, |(log, node)| Contender::Caller(log, node));
             let tally = tallies.entry((queue, contender)).or_default();
@@ -164,7 +164,7 @@ impl Turns {
 
 impl Seats {
     /// Updates the seats of one node from its pops in one entry.
-    fn take(&mut self, of: Contender, Tally { here, at_other_key, nothing }: Tally) {
+    fn take(&mut self, of: Contender, PopTally { here, at_other_key, nothing }: PopTally) {
         let served = (here + at_other_key).min(SHOWN_MAX);
         (0..served).for_each(|nth| self.serve(of, nth < here));
         let (waiting, seats) = (nothing.min(SHOWN_MAX), &mut self.0);
@@ -209,7 +209,7 @@ mod tests {
         let mut shares = vec![0; clients.len()];
         for _ in 0..jobs {
             let may_pop = |node: &usize| {
-                let gaps = turns[*node].rivals_ahead(7, |it| it == Contender::Own);
+                let gaps = turns[*node].rivals_ahead(7, |node| node == Contender::Own);
                 gaps.first().is_none_or(|gap| *gap == 0)
             };
             let pops =
@@ -259,7 +259,7 @@ mod tests {
     #[test]
     fn a_rival_that_has_left_is_waited_for_once_and_then_forgotten() {
         let (mut turns, rival) = (Turns::default(), Contender::Member(NodeId(2)));
-        let ahead = |turns: &Turns| turns.rivals_ahead(7, |it| it == Contender::Own)[0];
+        let ahead = |turns: &Turns| turns.rivals_ahead(7, |node| node == Contender::Own)[0];
         turns.note(rival, &[attempt(7, Found::Nothing); 3]);
         turns.note(Contender::Own, &[attempt(7, Found::Nothing)]);
         assert_eq!(ahead(&turns), 3);

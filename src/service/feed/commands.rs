@@ -27,12 +27,12 @@ const WORD_BYTES: usize = 64;
 
 /// The commands for one part of a reply.
 #[derive(Debug, Default)]
-pub struct Commands {
+pub struct ReplayCommands {
     list: Vec<Vec<Reply>>,
     bytes: usize,
 }
 
-impl Commands {
+impl ReplayCommands {
     /// True if no other command should follow in this part.
     pub fn is_full(&self) -> bool {
         self.bytes >= PART_BYTES
@@ -169,12 +169,12 @@ fn has_deleted_pending(collection: &CollectionRef<'_>) -> bool {
 /// The stream, if the object must be sent as a RESTORE: it has a deleted pending entry, and RESTORE
 /// can build it.
 fn restored_stream(object: ObjectRef<'_>) -> Option<CollectionRef<'_>> {
-    let stream = object.collection().filter(|it| it.len() <= RESTORE_BYTES_MAX);
+    let stream = object.collection().filter(|stream| stream.len() <= RESTORE_BYTES_MAX);
     stream.filter(has_deleted_pending).filter(|_| replica_loss(object, Format::Redis70).is_none())
 }
 
 /// True if the commands that build an object would leave some of it out.
 pub fn is_built_partly(object: ObjectRef<'_>) -> bool {
-    object.collection().is_some_and(|it| has_deleted_pending(&it))
+    object.collection().is_some_and(|collection| has_deleted_pending(&collection))
         && restored_stream(object).is_none()
 }

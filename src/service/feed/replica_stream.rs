@@ -20,7 +20,7 @@ use nodesync_protocol::{Renames, Reply};
 use nodesync_store::Change;
 
 use super::Page;
-use super::commands::{Commands, PART_BYTES, is_built_partly};
+use super::commands::{PART_BYTES, ReplayCommands, is_built_partly};
 use super::replicas::Checkpoint;
 
 /// The stream of one replica.
@@ -212,7 +212,7 @@ impl ReplicaStream {
     /// Appends commands for a change of a key or a database. Returns the cursor of the next part.
     fn write_key(&mut self, change: &Change, out: &mut Vec<u8>) -> Result<Option<u64>, String> {
         let object = change.value.as_ref().and_then(|it| it.object()).filter(|_| self.at == 0);
-        if let Some(reason) = object.and_then(|it| replica_loss(it, self.format)) {
+        if let Some(reason) = object.and_then(|object| replica_loss(object, self.format)) {
             return Err(lacking(change, reason));
         }
         if object.is_some_and(is_built_partly) {
@@ -221,7 +221,7 @@ impl ReplicaStream {
             );
         }
         self.select(Database::of(&change.key), out);
-        let mut commands = Commands::default();
+        let mut commands = ReplayCommands::default();
         let next = commands.repeat(change, self.at);
         self.has_deleted &= self.at > 0;
         for mut command in commands.drain() {
@@ -370,8 +370,8 @@ mod tests {
         let mut parser = CommandStream::new(0, 0);
         parser.push(bytes);
         let units = std::iter::from_fn(|| parser.next_unit().unwrap());
-        let names =
-            units.map(|it| Vec::from_iter(it.commands.into_iter().map(|it| it.words[0].clone())));
+        let names = units
+            .map(|unit| Vec::from_iter(unit.commands.into_iter().map(|it| it.words[0].clone())));
         names.map(|names| String::from_utf8(names.join(&b' ')).unwrap()).collect()
     }
 

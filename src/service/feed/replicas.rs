@@ -182,7 +182,7 @@ impl RedisReplicas {
     pub fn error(&self, now: Now) -> Option<String> {
         let latest = self.error.as_ref().filter(|(at, _)| now < *at + ERROR_KEPT);
         // The beginning of yet another copy does not end this reason.
-        let unloaded = self.unloaded.as_ref().filter(|it| now < it.retry_at + ERROR_KEPT);
+        let unloaded = self.unloaded.as_ref().filter(|copies| now < copies.retry_at + ERROR_KEPT);
         latest.map(|(_, reason)| reason.clone()).or_else(|| unloaded?.reason())
     }
 
@@ -220,7 +220,7 @@ impl RedisReplicas {
         // The replica may have been replaced by an older Redis, which reads another format.
         let is_its_own = history.format == asked.format && from.offset <= history.link.offset;
         let mut checkpoints = history.checkpoints.iter().rev().filter(|_| is_its_own);
-        checkpoints.find(|it| it.offset <= from.offset).copied()
+        checkpoints.find(|checkpoint| checkpoint.offset <= from.offset).copied()
     }
 
     /// Begins the history of a connection: after a full copy, or at the offset where it `resumes`.
@@ -242,7 +242,7 @@ impl RedisReplicas {
             (self.error, self.news) = (None, Some(news));
         }
         if resumes.is_some() {
-            self.unloaded.take_if(|it| it.port == asked.port);
+            self.unloaded.take_if(|copies| copies.port == asked.port);
         }
         self.latest_id += 1;
         let offset = resumes.unwrap_or(start.offset);
@@ -273,7 +273,8 @@ impl RedisReplicas {
     pub(crate) fn advance(&mut self, id: HistoryId, offset: u64, end: Checkpoint, is_ping: bool) {
         let Some(History { checkpoints, link, .. }) = self.histories.get_mut(&id) else { return };
         (link.index, link.offset) = (end.index, offset);
-        if is_ping || checkpoints.back().is_none_or(|it| it.offset + CHECKPOINT_BYTES <= end.offset)
+        if is_ping
+            || checkpoints.back().is_none_or(|last| last.offset + CHECKPOINT_BYTES <= end.offset)
         {
             checkpoints.push_back(end);
         }
@@ -305,7 +306,7 @@ impl RedisReplicas {
             return;
         };
         if link.acknowledged.replace(offset).is_none() {
-            self.unloaded.take_if(|it| it.port == link.port);
+            self.unloaded.take_if(|copies| copies.port == link.port);
         }
         link.heard_at = now;
         if let Some((_, time)) = complete.take_if(|(end, _)| *end <= offset) {
@@ -333,7 +334,11 @@ impl RedisReplicas {
     }
 
     fn note_unloaded(&mut self, port: u16, now: Now) {
-        let earlier = self.unloaded.take().filter(|it| it.port == port).map_or(0, |it| it.count);
+        let earlier = self
+            .unloaded
+            .take()
+            .filter(|copies| copies.port == port)
+            .map_or(0, |copies| copies.count);
         let pause = match earlier.checked_sub(1) {
             None => Duration::ZERO,
             Some(doublings) => (UNLOADED_PAUSE * (1 << doublings.min(10))).min(BACK_OFF_MAX),
@@ -364,10 +369,10 @@ impl RedisReplicas {
             .back_off
             .as_ref()
             .filter(|pause| pause.format == asked.format && now < pause.until);
-        let unloaded = self.unloaded.as_ref().filter(|it| it.port == asked.port);
+        let unloaded = self.unloaded.as_ref().filter(|copies| copies.port == asked.port);
         failed
             .map(|pause| pause.reason.clone())
-            .or_else(|| unloaded.filter(|it| now < it.retry_at)?.reason())
+            .or_else(|| unloaded.filter(|copies| now < copies.retry_at)?.reason())
     }
 }
 

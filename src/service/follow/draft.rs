@@ -1,6 +1,6 @@
 //! With REPLICAOF, the cluster follows a Redis, the *source*. The source sends RDB items and then
-//! Redis commands, but the log takes only our own encoded operations. A [`Draft`] translates the
-//! items and commands, and collects them until they fill one batch for the log.
+//! Redis commands, but the log takes only our own encoded operations. A [`DraftBatch`] translates
+//! the items and commands, and collects them until they fill one batch for the log.
 
 use std::mem;
 
@@ -20,7 +20,7 @@ use super::libraries;
 const LONG_COMMAND_WEIGHT: usize = 64;
 
 /// Operations that are not proposed yet.
-pub struct Draft {
+pub struct DraftBatch {
     translator: Translator,
     commands: Vec<u8>,
     libraries: Vec<LibraryChange>,
@@ -30,10 +30,10 @@ pub struct Draft {
     is_in_value: bool,
 }
 
-impl Draft {
-    pub fn new(translator: Translator) -> Draft {
+impl DraftBatch {
+    pub fn new(translator: Translator) -> DraftBatch {
         let (commands, libraries, weight, is_in_value) = Default::default();
-        Draft { translator, commands, libraries, weight, is_in_value }
+        DraftBatch { translator, commands, libraries, weight, is_in_value }
     }
 
     /// True if the draft is as large as a batch of a client may be.

@@ -29,7 +29,9 @@ pub fn changes_of(step: &LibraryStep) -> Result<Vec<LibraryChange>, String> {
             let libraries = codes.iter().map(declare).collect::<Result<Vec<_>, _>>()?;
             let mut changes = Vec::from_iter(flushes.then_some(LibraryChange::Flush));
             // Delete all old versions first: a function may have moved from one library to another.
-            changes.extend(libraries.iter().map(|it| LibraryChange::Delete(it.name.clone())));
+            changes.extend(
+                libraries.iter().map(|library| LibraryChange::Delete(library.name.clone())),
+            );
             changes.extend(libraries.into_iter().map(LibraryChange::Put));
             changes
         }

@@ -39,7 +39,7 @@ use nodesync_protocol::psync::{CommandStream, Position, Resync};
 use nodesync_protocol::{Translator, original_name};
 use nodesync_store::Store;
 
-use self::draft::Draft;
+use self::draft::DraftBatch;
 use super::completion::Answer;
 
 /// The pause before another connection, as in Redis.
@@ -85,12 +85,12 @@ pub enum Need {
 pub struct Follower {
     /// The number of the link, once this leader has claimed it.
     link: Option<Index>,
-    stage: Stage,
+    stage: LinkState,
     /// The progress of the store after all `proposals`.
     progress: Progress,
     /// The `is_behind` of the latest batch.
     is_behind: bool,
-    draft: Draft,
+    draft: DraftBatch,
     /// Encoded proposals. Each waits for the answer to the one before it.
     proposals: VecDeque<Bytes>,
     /// The pause before the first proposal is retried.
@@ -99,7 +99,7 @@ pub struct Follower {
     reported: Option<String>,
 }
 
-enum Stage {
+enum LinkState {
     Disconnected {
         pause: Option<Duration>,
     },
@@ -121,10 +121,10 @@ impl Follower {
     pub fn new(translator: Translator) -> Follower {
         Follower {
             link: None,
-            stage: Stage::Disconnected { pause: None },
+            stage: LinkState::Disconnected { pause: None },
             progress: Progress::Nothing,
             is_behind: true,
-            draft: Draft::new(translator),
+            draft: DraftBatch::new(translator),
             proposals: VecDeque::new(),
             retry_pause: None,
             reported: None,
@@ -150,16 +150,16 @@ impl Follower {
         if let Some(commands) = self.proposals.front() {
             return Need::Propose(commands.clone());
         }
-        if let Stage::Disconnected { pause } = &mut self.stage
+        if let LinkState::Disconnected { pause } = &mut self.stage
             && let Some(pause) = pause.take()
         {
             return Need::Pause(pause);
         }
         match (&self.stage, &self.progress) {
-            (Stage::Streaming { stream, .. }, &Progress::Streaming { offset: applied, .. }) => {
+            (LinkState::Streaming { stream, .. }, &Progress::Streaming { offset: applied, .. }) => {
                 Need::Bytes { applied, may_wait: stream.offset() == applied }
             }
-            (Stage::Copying { .. }, _) => Need::Item,
+            (LinkState::Copying { .. }, _) => Need::Item,
             _ => {
                 self.progress = source.progress.clone();
                 let from = match self.progress.clone() {
@@ -174,8 +174,8 @@ impl Follower {
     /// The memory that the source's writes need on their way into the log, in bytes.
     pub fn working_bytes(&self) -> usize {
         let arriving = match &self.stage {
-            Stage::Streaming { stream, .. } => (stream.received() - stream.offset()) as usize,
-            Stage::Copying { .. } | Stage::Disconnected { .. } => 0,
+            LinkState::Streaming { stream, .. } => (stream.received() - stream.offset()) as usize,
+            LinkState::Copying { .. } | LinkState::Disconnected { .. } => 0,
         };
         let proposed: usize = self.proposals.iter().map(Bytes::len).sum();
         REQUEST_COPIES * (arriving + self.draft.bytes() + proposed)
@@ -221,7 +221,7 @@ impl Follower {
             }
             (Resync::Partial(_), _) => self.lost("the source continues a stream that never began"),
             (Resync::Full(start), _) => {
-                self.stage = Stage::Copying { start, database: 0, items: None };
+                self.stage = LinkState::Copying { start, database: 0, items: None };
             }
         }
     }
@@ -229,12 +229,12 @@ impl Follower {
     /// Takes an item for [`Need::Item`]; `None` at the end of the copy.
     pub fn take_item(&mut self, item: Option<Item>, clock: UnixTime) {
         // Keep the former data until the first item arrives: the source may take minutes to begin.
-        if let Stage::Copying { items: items @ None, .. } = &mut self.stage {
+        if let LinkState::Copying { items: items @ None, .. } = &mut self.stage {
             *items = Some(0);
             self.draft.empty_the_store();
             self.propose(Progress::EMPTIED, true);
         }
-        let Stage::Copying { start, database, items: Some(items) } = &mut self.stage else {
+        let LinkState::Copying { start, database, items: Some(items) } = &mut self.stage else {
             return;
         };
         let Some(item) = item else {
@@ -253,7 +253,7 @@ impl Follower {
 
     /// Takes bytes for [`Need::Bytes`]. An empty slice means that no more have arrived.
     pub fn take_bytes(&mut self, bytes: &[u8]) {
-        let Stage::Streaming { id, stream } = &mut self.stage else { return };
+        let LinkState::Streaming { id, stream } = &mut self.stage else { return };
         if !bytes.is_empty() {
             return stream.push(bytes);
         }
@@ -265,7 +265,7 @@ impl Follower {
 
     /// Notes that the connection has failed or could not be made, for this reason.
     pub fn lost(&mut self, reason: &str) {
-        let has_streamed = matches!(self.stage, Stage::Streaming { .. }) && !self.is_behind;
+        let has_streamed = matches!(self.stage, LinkState::Streaming { .. }) && !self.is_behind;
         self.disconnect(Some(if has_streamed { RETRY_PAUSE } else { RECONNECT_PAUSE }));
         let report = self.report(reason);
         self.proposals.extend(report);
@@ -283,12 +283,12 @@ impl Follower {
     fn begin_stream(&mut self, Position { id, offset }: Position, database: u32) {
         let stream = Box::new(CommandStream::new(offset, database).with_renames(original_name));
         self.propose(reached(&id, &stream), true);
-        self.stage = Stage::Streaming { id, stream };
+        self.stage = LinkState::Streaming { id, stream };
     }
 
     /// Adds the commands that have arrived to the draft, and proposes it if it is full.
     fn read_stream(&mut self, clock: UnixTime) {
-        let Stage::Streaming { id, stream } = &mut self.stage else { return };
+        let LinkState::Streaming { id, stream } = &mut self.stage else { return };
         while !self.draft.is_full() {
             let (offset, database) = (stream.offset(), stream.database());
             let added = match stream.next_unit() {
@@ -337,7 +337,7 @@ impl Follower {
     }
 
     fn disconnect(&mut self, pause: Option<Duration>) {
-        self.stage = Stage::Disconnected { pause };
+        self.stage = LinkState::Disconnected { pause };
         self.draft.take();
     }
 

@@ -199,7 +199,8 @@ impl RoutedCommand {
 
     /// Gives each command that has an outcome its rendering. Its outcome may then be `Remote`.
     pub fn set_renderings(commands: &mut [RoutedCommand], all: impl Iterator<Item = Rendering>) {
-        let answered = commands.iter_mut().filter(|it| !matches!(it.target, Target::Merge));
+        let answered =
+            commands.iter_mut().filter(|command| !matches!(command.target, Target::Merge));
         for (command, rendering) in answered.zip(all) {
             // A command with another target gets no rendering: this node joins its outcomes from
             // several groups.
@@ -211,7 +212,9 @@ impl RoutedCommand {
 
     /// Decodes a batch of commands.
     pub fn decode_all(batch: &Bytes) -> Vec<RoutedCommand> {
-        with_bytes(batch).map(|(it, bytes)| Self::new(&it, batch.slice_ref(bytes))).collect()
+        with_bytes(batch)
+            .map(|(command, bytes)| Self::new(&command, batch.slice_ref(bytes)))
+            .collect()
     }
 
     /// Lets DBSIZE, KEYS and SCAN cover only these slots.
@@ -232,11 +235,12 @@ impl RoutedCommand {
     pub fn unless_served(layout: &Layout, batch: &Bytes) -> Option<Vec<RoutedCommand>> {
         let mut rest = with_bytes(batch).enumerate();
         // Even the owner of all slots may have only a copy of the catalog of indexes.
-        let (served, first) = rest.find(|(_, (it, _))| {
-            verdict(layout, it) != Verdict::Here || it.drops_indexes() && !layout.keeps_metadata()
+        let (served, first) = rest.find(|(_, (command, _))| {
+            verdict(layout, command) != Verdict::Here
+                || command.drops_indexes() && !layout.keeps_metadata()
         })?;
-        let all = with_bytes(batch).take(served).chain([first]).chain(rest.map(|(_, it)| it));
-        Some(all.map(|(it, bytes)| Self::new(&it, batch.slice_ref(bytes))).collect())
+        let all = with_bytes(batch).take(served).chain([first]).chain(rest.map(|(_, pair)| pair));
+        Some(all.map(|(command, bytes)| Self::new(&command, batch.slice_ref(bytes))).collect())
     }
 }
 

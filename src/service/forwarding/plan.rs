@@ -204,7 +204,7 @@ fn prefers_transaction(steps: impl Iterator<Item = PlanStep>, rule: MessageRule)
         if needs_transaction && (previous.is_none() || has_script) {
             return true;
         }
-        if needs_transaction || previous.is_some_and(|it| it != step.destination) {
+        if needs_transaction || previous.is_some_and(|previous| previous != step.destination) {
             switches += 1;
         }
         previous = Some(step.destination);

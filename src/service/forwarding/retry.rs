@@ -22,15 +22,15 @@ const EVICTION_PAUSE: Duration = Duration::from_millis(5);
 const MEMORY_PAUSE: Duration = Duration::from_millis(100);
 
 /// One row of the table.
-pub struct Policy {
-    wait: Wait,
+pub struct RetryPolicy {
+    wait: RetryTrigger,
     /// The reply if the deadline passes.
     pub final_error: Rejected,
 }
 
 /// What the next attempt waits for.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Wait {
+enum RetryTrigger {
     /// No event reports the end of the cause, so the pause doubles.
     Backoff,
     /// The attempt should be a transaction, which can queue for locks and reach several groups.
@@ -42,37 +42,39 @@ enum Wait {
 }
 
 /// The table of retries.
-pub fn policy(reason: StopReason) -> Policy {
-    let row = |wait, final_error| Policy { wait, final_error };
+pub fn policy(reason: StopReason) -> RetryPolicy {
+    let row = |wait, final_error| RetryPolicy { wait, final_error };
     match reason {
-        StopReason::Elsewhere | StopReason::Failed(_) => row(Wait::Backoff, Rejected::NoOwner),
-        StopReason::CrossesGroups => row(Wait::Transaction, Rejected::NoOwner),
-        StopReason::KeyLocked => row(Wait::Transaction, Rejected::Locked),
-        StopReason::Changed | StopReason::Overtaken => row(Wait::Rival, Rejected::Locked),
-        StopReason::Stuck => row(Wait::Backoff, Rejected::Locked),
-        StopReason::AwaitsEviction => row(Wait::Eviction, Rejected::OutOfMemory),
-        StopReason::NoMemory => row(Wait::Memory, Rejected::Busy),
-        StopReason::BudgetSpent => row(Wait::Backoff, Rejected::Busy),
-        StopReason::PredecessorIncomplete => row(Wait::Backoff, Rejected::Busy),
+        StopReason::Elsewhere | StopReason::Failed(_) => {
+            row(RetryTrigger::Backoff, Rejected::NoOwner)
+        }
+        StopReason::CrossesGroups => row(RetryTrigger::Transaction, Rejected::NoOwner),
+        StopReason::KeyLocked => row(RetryTrigger::Transaction, Rejected::Locked),
+        StopReason::Changed | StopReason::Overtaken => row(RetryTrigger::Rival, Rejected::Locked),
+        StopReason::Stuck => row(RetryTrigger::Backoff, Rejected::Locked),
+        StopReason::AwaitsEviction => row(RetryTrigger::Eviction, Rejected::OutOfMemory),
+        StopReason::NoMemory => row(RetryTrigger::Memory, Rejected::Busy),
+        StopReason::BudgetSpent => row(RetryTrigger::Backoff, Rejected::Busy),
+        StopReason::PredecessorIncomplete => row(RetryTrigger::Backoff, Rejected::Busy),
         // The cause may be a lock.
-        StopReason::Unstated => row(Wait::Transaction, Rejected::NoOwner),
+        StopReason::Unstated => row(RetryTrigger::Transaction, Rejected::NoOwner),
     }
 }
 
-impl Policy {
+impl RetryPolicy {
     /// True if a transaction would get the command done sooner than another call.
     pub fn wants_transaction(&self) -> bool {
-        self.wait == Wait::Transaction
+        self.wait == RetryTrigger::Transaction
     }
 
     /// The pause after this many attempts in a row without progress.
     pub fn pause(&self, attempts: u32) -> Duration {
         match self.wait {
-            Wait::Backoff | Wait::Transaction => backoff(attempts),
-            Wait::Rival => backoff(attempts.saturating_sub(1)),
-            Wait::Eviction => EVICTION_PAUSE * attempts.min(1),
+            RetryTrigger::Backoff | RetryTrigger::Transaction => backoff(attempts),
+            RetryTrigger::Rival => backoff(attempts.saturating_sub(1)),
+            RetryTrigger::Eviction => EVICTION_PAUSE * attempts.min(1),
             // Each of these attempts may have fetched and computed much in vain.
-            Wait::Memory => MEMORY_PAUSE * attempts,
+            RetryTrigger::Memory => MEMORY_PAUSE * attempts,
         }
     }
 }

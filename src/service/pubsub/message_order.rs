@@ -53,14 +53,14 @@ impl Marker {
 pub struct MessageOrder<M> {
     /// One queue for each path: a peer's link, or `None` for this node's own log, notifications and
     /// clients.
-    queues: BTreeMap<Option<NodeId>, VecDeque<Item<M>>>,
+    queues: BTreeMap<Option<NodeId>, VecDeque<QueueItem<M>>>,
     /// The latest entry that each path has passed.
     reached: BTreeMap<Option<NodeId>, Index>,
     bytes: usize,
 }
 
 #[derive(Debug)]
-enum Item<M> {
+enum QueueItem<M> {
     Message {
         message: M,
         bytes: usize,
@@ -75,14 +75,14 @@ enum Item<M> {
     },
 }
 
-impl<M> Item<M> {
+impl<M> QueueItem<M> {
     fn bytes(&self) -> usize {
-        size_of::<Self>() + if let Item::Message { bytes, .. } = self { *bytes } else { 0 }
+        size_of::<Self>() + if let QueueItem::Message { bytes, .. } = self { *bytes } else { 0 }
     }
 
     /// True if the item awaits an entry that the other path has not `reached`.
     fn is_blocked(&self, reached: &BTreeMap<Option<NodeId>, Index>) -> bool {
-        matches!(self, Item::Await { path, entry, .. } if reached.get(path) < Some(entry))
+        matches!(self, QueueItem::Await { path, entry, .. } if reached.get(path) < Some(entry))
     }
 }
 
@@ -101,26 +101,26 @@ impl<M> MessageOrder<M> {
 
     /// Adds a direct message of another member, or any message that arises at this node.
     pub fn add(&mut self, from: Option<NodeId>, message: M, bytes: usize) {
-        self.push(from, Item::Message { message, bytes });
+        self.push(from, QueueItem::Message { message, bytes });
     }
 
     /// Adds a marker of another member.
     pub fn add_marker(&mut self, now: Now, from: NodeId, Marker(entry): Marker) {
-        self.push(Some(from), Item::Reach(entry));
-        self.push(Some(from), Item::Await { path: None, entry, deadline: now + TIMEOUT });
+        self.push(Some(from), QueueItem::Reach(entry));
+        self.push(Some(from), QueueItem::Await { path: None, entry, deadline: now + TIMEOUT });
     }
 
     /// Lets the messages of an entry, which are added next, wait for the marker of its proposer.
     pub fn await_marker(&mut self, now: Now, proposer: NodeId, entry: Index) {
-        self.push(None, Item::Await { path: Some(proposer), entry, deadline: now + TIMEOUT });
+        self.push(None, QueueItem::Await { path: Some(proposer), entry, deadline: now + TIMEOUT });
     }
 
     /// Notes that all logged messages up to this entry are added, or skipped by a snapshot.
     pub fn applied(&mut self, entry: Index) {
-        self.push(None, Item::Reach(entry));
+        self.push(None, QueueItem::Reach(entry));
     }
 
-    fn push(&mut self, path: Option<NodeId>, item: Item<M>) {
+    fn push(&mut self, path: Option<NodeId>, item: QueueItem<M>) {
         self.bytes += item.bytes();
         self.queues.entry(path).or_default().push_back(item);
     }
@@ -133,7 +133,7 @@ impl<M> MessageOrder<M> {
             while self.advance(deliver) {}
             // Give up only the oldest wait: the others may just be waiting for it.
             let waits = self.queues.values_mut().filter_map(|queue| match queue.front() {
-                Some(&Item::Await { deadline, .. }) => Some((deadline, queue)),
+                Some(&QueueItem::Await { deadline, .. }) => Some((deadline, queue)),
                 _ => None,
             });
             match waits.min_by_key(|(deadline, _)| *deadline) {
@@ -168,12 +168,12 @@ impl<M> MessageOrder<M> {
                 }
                 self.bytes -= item.bytes();
                 match item {
-                    Item::Message { message, .. } => deliver(message),
-                    Item::Reach(entry) => {
+                    QueueItem::Message { message, .. } => deliver(message),
+                    QueueItem::Reach(entry) => {
                         let reached = self.reached.entry(*own).or_default();
                         *reached = entry.max(*reached);
                     }
-                    Item::Await { .. } => {}
+                    QueueItem::Await { .. } => {}
                 }
             }
             if queue.is_empty() {

@@ -37,12 +37,12 @@ type Channels<L> = BTreeMap<Box<[u8]>, Listeners<L>>;
 /// The topics of a node's clients. `L` is a handle by which a client gets messages.
 #[derive(Debug)]
 pub struct Subscriptions<L> {
-    tables: Tables<L>,
+    tables: TopicTables<L>,
     retained: Retained,
 }
 
 #[derive(Debug)]
-struct Tables<L> {
+struct TopicTables<L> {
     channels: Channels<L>,
     shard: Channels<L>,
     patterns: Patterns<Listeners<L>>,
@@ -54,12 +54,12 @@ struct Tables<L> {
 impl<L> Default for Subscriptions<L> {
     fn default() -> Subscriptions<L> {
         let (channels, shard, patterns, monitors) = Default::default();
-        let tables = Tables { channels, shard, patterns, monitors, bytes: 0 };
+        let tables = TopicTables { channels, shard, patterns, monitors, bytes: 0 };
         Subscriptions { tables, retained: Retained::default() }
     }
 }
 
-impl<L> Tables<L> {
+impl<L> TopicTables<L> {
     /// Adds a listener. False if it was there already.
     fn add(&mut self, kind: TopicKind, name: &[u8], client: u64, listener: L) -> bool {
         let listeners = match kind {

@@ -170,7 +170,9 @@ impl IndexExpiry {
     /// Takes an answer. False if its request has failed.
     fn take(&mut self, cx: &SearchContext<'_>, answer: Answer) -> bool {
         if let Answer::Outcomes(outcomes, _) = &answer {
-            return outcomes.iter().all(|it| matches!(it, Outcome::Done | Outcome::Integer(_)));
+            return outcomes
+                .iter()
+                .all(|outcome| matches!(outcome, Outcome::Done | Outcome::Integer(_)));
         }
         let Some(deletion) = &mut self.deletion else { return false };
         let end = deletion.query.clone().and_then(|call| finish(cx, call, answer));

@@ -25,7 +25,7 @@ pub(super) fn check_in_catalog(words: &[Bytes], catalog: &Catalog) -> Reply {
         return Reply::Null;
     }
     let definition = at_query.get(index);
-    verdict(definition == at_end.get(index), definition.map(|it| &**it), keys)
+    verdict(definition == at_end.get(index), definition.map(|index| &**index), keys)
 }
 
 /// The check if only the present definition of the index is known. It fails if the transaction
@@ -37,7 +37,7 @@ pub(super) fn check_by_definition(words: &[Bytes], definition: Option<&Definitio
 
 /// The prefixes of the index if it `stays` as it is and covers none of the keys. Otherwise null.
 fn verdict(stays: bool, definition: Option<&Definition>, keys: &[u8]) -> Reply {
-    if !stays || definition.is_some_and(|it| covers_any(it, keys)) {
+    if !stays || definition.is_some_and(|index| covers_any(index, keys)) {
         return Reply::Null;
     }
     let prefixes = definition.iter().flat_map(|it| &it.prefixes);
@@ -50,7 +50,7 @@ fn changed(catalog: &Catalog, changes: &[u8]) -> Catalog {
     for command in Command::decode_all(changes).flatten() {
         match command {
             // A change that fails here fails in the transaction too.
-            Command::ChangeCatalog(it) => _ = it.apply_to(&mut catalog),
+            Command::ChangeCatalog(change) => _ = change.apply_to(&mut catalog),
             _ => catalog = Catalog::default(),
         }
     }

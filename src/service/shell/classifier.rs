@@ -35,7 +35,9 @@ impl Classifier for CommandClassifier {
     }
 
     fn is_round(&self, commands: &[u8]) -> bool {
-        Command::decode_all(commands).flatten().any(|it| matches!(it, Command::Scripted(_)))
+        Command::decode_all(commands)
+            .flatten()
+            .any(|command| matches!(command, Command::Scripted(_)))
     }
 
     fn waits_for_claim(&self, commands: &[u8], is_claimed: IsClaimed<'_>) -> bool {

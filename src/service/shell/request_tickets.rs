@@ -1,4 +1,4 @@
-//! A very long request needs much memory on every member of a Raft group, so the members take turns
+//! Every member of a Raft group holds a copy of each write, so the members take turns
 //! in admitting such requests. A member that wants a turn announces a *ticket* in its heartbeats.
 //! This file passes the tickets between the heartbeats and the node's queue of long requests.
 

@@ -115,7 +115,7 @@ fn each_policy_keeps_the_keys_that_it_values() {
         }
         (0..100).for_each(|number| leader.set(&key(0, number), Expiry::After(50_000)));
         let store = leader.writer.store();
-        for (number, later) in (0..5_000).map(|it| (100 + it % 100, 2_000)) {
+        for (number, later) in (0..5_000).map(|read| (100 + read % 100, 2_000)) {
             store
                 .access_tracker()
                 .note(&Command::Get(Get { key: &key(1, number) }), UnixTime(START + later));

@@ -18,7 +18,10 @@ pub(super) fn put_back(pop: &BlockingPop, outcome: &Outcome) -> Option<Bytes> {
     let entries: Vec<Entry<'_>> = cold::catch(|| popped.entries().collect()).ok()?;
     let edit = match kind {
         Kind::SortedSet => Edit::ZAdd(ZAdd {
-            members: entries.iter().map(|it| (Score::unpack(it.second), it.first)).collect(),
+            members: entries
+                .iter()
+                .map(|entry| (Score::unpack(entry.second), entry.first))
+                .collect(),
             // Another client may have given the member a new score meanwhile.
             when: ScoredWhen { absent: true, ..ScoredWhen::default() },
             counts_changes: false,

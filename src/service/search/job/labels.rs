@@ -17,16 +17,17 @@ use nodesync_protocol::{Reply, SearchCall, SearchQuery};
 use nodesync_store::slot::slot_number;
 use nodesync_store::{Lag, SeriesSnapshot};
 
-use super::{Run, SearchEnd, Stop, slices};
+use super::attempt::Attempt;
+use super::{Interruption, SearchEnd, slices};
 use crate::search::key_filter::KeyFilter;
 use crate::search::readiness::{Obstacle, Share};
 use crate::search::results::MERGE_COPIES;
 
-impl Run<'_, '_> {
+impl Attempt<'_, '_> {
     /// Runs both halves of a query in a cluster of one group.
-    pub(super) fn label_query(&mut self, call: &SearchCall) -> Result<SearchEnd, Stop> {
+    pub(super) fn label_query(&mut self, call: &SearchCall) -> Result<SearchEnd, Interruption> {
         let (words, all) = (slices(&call.query.words), SlotSet::new(true));
-        let request = LabelQuery::parse(&words).map_err(Stop::Fail)?;
+        let request = LabelQuery::parse(&words).map_err(Interruption::Fail)?;
         let (partial, slots) = self.label_partial(&call.query, &request, &call.scope, &all)?;
         if slots != all {
             // The cluster has got a second group meanwhile.
@@ -41,9 +42,9 @@ impl Run<'_, '_> {
         query: &SearchQuery,
         scope: &[u8],
         wanted: &SlotSet,
-    ) -> Result<SearchEnd, Stop> {
+    ) -> Result<SearchEnd, Interruption> {
         let (words, scope) = (slices(&query.words), decode_query_part::<LabelScope>(scope)?);
-        let request = LabelQuery::parse(&words).map_err(Stop::Fail)?;
+        let request = LabelQuery::parse(&words).map_err(Interruption::Fail)?;
         let (partial, slots) = self.label_partial(query, &request, &scope, wanted)?;
         let mut encoded = self.limited(None, |budget| budget.list(partial.memory()))?;
         partial.put(&mut encoded);
@@ -55,13 +56,13 @@ impl Run<'_, '_> {
         &mut self,
         call: &SearchCall,
         parts: &[Bytes],
-    ) -> Result<SearchEnd, Stop> {
+    ) -> Result<SearchEnd, Interruption> {
         let partials = self.limited(None, |budget| {
             budget.reserve(MERGE_COPIES * parts.iter().map(Bytes::len).sum::<usize>())?;
             parts.iter().skip(1).map(|part| decode_query_part::<LabelPartial>(part)).collect()
         })?;
         let words = slices(&call.query.words);
-        self.label_response(call, &LabelQuery::parse(&words).map_err(Stop::Fail)?, partials)
+        self.label_response(call, &LabelQuery::parse(&words).map_err(Interruption::Fail)?, partials)
     }
 
     /// Runs a query on those `wanted` slots that this group serves. Returns the partial and those
@@ -72,19 +73,19 @@ impl Run<'_, '_> {
         request: &LabelQuery<'_>,
         scope: &LabelScope,
         wanted: &SlotSet,
-    ) -> Result<(LabelPartial, SlotSet), Stop> {
+    ) -> Result<(LabelPartial, SlotSet), Interruption> {
         let (store, database) = (self.cx.store, scope.database);
         // A prepared transaction may create a series at any key of the database.
         let covers = |key: &[u8]| Database::of(key) == database;
-        self.readiness.position(store, &covers, query.is_strong).map_err(Stop::Wait)?;
+        self.readiness.position(store, &covers, query.is_strong).map_err(Interruption::Wait)?;
         let snapshot = SeriesSnapshot::new(store, database, &request.filter, request.is_latest());
         let mut snapshot = snapshot.map_err(|lag| match lag {
-            Lag::Building(_) => Stop::Wait(Obstacle::UnreadLabels),
+            Lag::Building(_) => Interruption::Wait(Obstacle::UnreadLabels),
             Lag::Failed(_) => unreadable(),
-            Lag::Behind | Lag::OutOfMemory => Stop::Wait(Obstacle::Index(lag)),
+            Lag::Behind | Lag::OutOfMemory => Interruption::Wait(Obstacle::Index(lag)),
         })?;
         if snapshot.position.is_copying {
-            return Err(Stop::Fail(Reply::Unserved(Rejected::Copying.into())));
+            return Err(Interruption::Fail(Reply::Unserved(Rejected::Copying.into())));
         }
         let slots = self.covered(&snapshot.position, snapshot.crossed_at, wanted, true)?;
         let filter = query.readable.as_deref().map(KeyFilter::new);
@@ -108,7 +109,7 @@ impl Run<'_, '_> {
         call: &SearchCall,
         request: &LabelQuery<'_>,
         partials: Vec<LabelPartial>,
-    ) -> Result<SearchEnd, Stop> {
+    ) -> Result<SearchEnd, Interruption> {
         let (response, bytes) = self.limited(None, |budget| {
             Ok((request.merge(partials, &call.scope, call.is_resp3, budget)?, budget.held()))
         })?;
@@ -125,6 +126,6 @@ impl Run<'_, '_> {
     }
 }
 
-fn unreadable() -> Stop {
-    Stop::Fail(Reply::of_failure(Failure::Unreadable))
+fn unreadable() -> Interruption {
+    Interruption::Fail(Reply::of_failure(Failure::Unreadable))
 }
