@@ -4,34 +4,22 @@
 //! and with all invariants of Raft. The groups have equal node ids. The first one begins with all
 //! slots, and the others extend it while clients work. Operators move slots to and fro.
 //!
-//! | file | content |
+//! Each module imports only modules that stand above it in this table.
+//!
+//! | module | content |
 //! |---|---|
 //! | `plan` | the choices of a seed that concern the whole cluster |
-//! | `state/` | the data between the worlds: links, committed states, backups, inspectors |
-//! | `federation` | the worlds, stepped by their earliest event |
-//! | `links` | connections for calls: slow, cut and broken |
-//! | `ownership` | the invariants of a move |
-//! | `transactions` | the invariants of transactions across groups |
-//! | `levels` | groups at different feature levels |
-//! | `followers` | what readers of changes and caches learn of a move |
-//! | `listeners` | readers of the whole cluster's changes and notifications |
-//! | `operators` | orders, and restores of single groups |
-//! | `removals` | drains and removals of groups, and their invariants |
-//! | `backups` | backups of all groups, and what they must hold |
-//! | `past` | restores of all groups to points of their past |
-//! | `strikes` | faults that know of groups |
-//! | `inspectors` | clients that know the right reply to commands on several slots |
-//! | `tellers` | the clients of the [bank](crate::bank) |
-//! | `setters` | clients whose MSETs share transactions |
-//! | `pipeliners` | mixed pipelines on the keys of all groups |
-//! | `copies` | values that travel in parts, and their invariants |
-//! | `search` | the answers of queries across groups |
-//! | `bursts` | pipelines and transactions that meet the memory limits |
-//! | `expiry` | reads of a key that has just expired |
-//! | `working_memory` | readers of a value that is long for the budget |
-//! | `standbys` | a move while the standbys are dead |
+//! | `worlds` | the worlds, with their common clock and random numbers |
+//! | `network` | connections for calls: slow, cut and broken |
+//! | `oracle/` | the committed states, and a checker for each kind of invariant |
+//! | `running` | carries the calls and commits of a world to the network and the oracle |
+//! | `workloads/` | the clients that know of groups |
+//! | `operators/` | moves, removals, backups, restores, and faults between groups |
+//! | `cluster` | [`ShardedCluster`]: owns the parts, and gives each its turn |
+//! | `stage` | all that a script can do with the cluster |
+//! | `calm/` | the scripts that check each feature once all faults are healed |
+//! | `run` | a whole run: trouble, calm and judgement |
 //! | `scenarios/` | scripted runs for the rare cases |
-//! | `ending` | calm and judgement |
 //!
 //! ## Checked
 //!
@@ -76,37 +64,23 @@
 //! RANDOMKEY, which no seed decides; a restored copy that runs beside its original; a backup from
 //! before the last group had entered.
 
-mod backups;
-mod bursts;
-mod copies;
-mod ending;
-mod expiry;
-mod federation;
-mod followers;
-mod inspectors;
-mod levels;
-mod links;
-mod listeners;
-mod long_calls;
+mod calm;
+mod cluster;
+mod network;
 mod operators;
-mod ownership;
-mod past;
-mod pipeliners;
+mod oracle;
 mod plan;
-mod removals;
+mod run;
+mod running;
 mod scenarios;
-mod search;
-mod setters;
-mod standbys;
-mod state;
-mod strikes;
-mod tellers;
-mod transactions;
-mod working_memory;
+mod stage;
+mod workloads;
+mod worlds;
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
-use self::federation::Federation;
+use self::cluster::ShardedCluster;
+use self::stage::ClusterStage;
 use crate::options::Options;
 use crate::report::{Report, Violation, failure_of};
 use crate::stage::Stage;
@@ -115,18 +89,18 @@ use crate::workloads::cluster::Cluster;
 
 /// Runs the cluster of `seed`. Each group gets a trace like this one.
 pub fn attempt(seed: u64, options: &Options, trace: &Trace) -> Result<Report, Box<Violation>> {
-    let mut cluster = Federation::new(seed, options, trace);
+    let mut stage = ClusterStage { cluster: ShardedCluster::new(seed, options, trace) };
     // After a panic only the traces are read.
     let live = || match options.scenario {
-        Some(scenario) => cluster.play(scenario),
-        None => cluster.live(),
+        Some(scenario) => scenarios::play(&mut stage, scenario),
+        None => run::live(&mut stage),
     };
     let mut panicked = None;
     let report = catch_unwind(AssertUnwindSafe(live)).unwrap_or_else(|panic| {
         panicked = Some(failure_of(&*panic));
         Report::default()
     });
-    let Federation { worlds, plan, steps, .. } = &cluster;
+    let worlds = stage.worlds();
     let lines = Trace::merged_lines(worlds.iter().map(|world| world.journal().trace().clone()));
     let failure = worlds.iter().find_map(|world| world.journal().failure().cloned());
     let Some((invariant, how)) = panicked.or(failure) else {
@@ -146,9 +120,9 @@ pub fn attempt(seed: u64, options: &Options, trace: &Trace) -> Result<Report, Bo
             .unwrap_or(0),
         invariant,
         how,
-        plan: format!("{plan:?} {plans:?}"),
+        plan: format!("{:?} {plans:?}", worlds.plan),
         struck,
-        steps: *steps,
+        steps: stage.cluster.steps(),
         lines,
         recording: Default::default(),
     }))

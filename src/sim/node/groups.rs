@@ -1,6 +1,6 @@
 //! The thread of a node that works for its groups, with the real
 //! [`Groups`](nodesync_groups::Groups). Its calls go into the world's outbox, and
-//! `groups/links.rs` carries them.
+//! `groups/network.rs` carries them.
 
 use std::sync::Arc;
 use std::task::Waker;

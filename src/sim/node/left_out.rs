@@ -92,7 +92,7 @@ impl Administration for RecordingView<'_> {
 }
 
 /// No session turns CLIENT TRACKING on. Its races are those between real threads, which are not
-/// modelled. `groups/followers` uses the table of tracked keys directly, for moves of slots.
+/// modelled. `groups/oracle/followers` uses the table of tracked keys directly, for moves of slots.
 impl KeyTracking for RecordingView<'_> {
     fn track(&self, _: &RunKeys) {}
 

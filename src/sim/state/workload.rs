@@ -169,7 +169,7 @@ pub struct SimClient {
     /// True if a WATCH or its GET was not served. No transaction has followed, so the WATCH guards
     /// the next one.
     pub has_left_watch: bool,
-    /// True if it reads its replies itself: see `groups/inspectors.rs`.
+    /// True if it reads its replies itself: see `groups/workloads/inspectors.rs`.
     pub is_inspector: bool,
     /// True if its requests wait in the [`UploadQueue`](super::uploads::UploadQueue) of its node.
     pub is_uploader: bool,

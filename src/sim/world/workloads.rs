@@ -121,7 +121,7 @@ impl World {
         // A cluster that holds data refuses REPLICAOF. Afterwards it refuses the searchers' writes.
         let may_send = !self.workloads.source_clients.await_link();
         self.take_turn(|it| &mut it.searchers, |it, world| it.turn(world, may_send));
-        // With several groups the federation judges the answers, by the histories of all.
+        // With several groups their oracle judges the answers, by the histories of all.
         if self.group.membership.is_none() {
             self.judge_own_answers();
         }

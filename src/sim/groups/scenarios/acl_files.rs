@@ -9,8 +9,9 @@ use nodesync_base::types::{AclFile, AclFileUse, Users};
 use nodesync_commands::{Command, LoadUsers};
 use nodesync_service::{ReplyTo, Request};
 
-use super::stage::{A, B, C, follower};
-use crate::groups::federation::{Federation, TURN};
+use super::means::{A, B, C};
+use crate::groups::cluster::TURN;
+use crate::groups::stage::{ClusterStage, follower};
 use crate::node::sweeps::Nobody;
 use crate::stage::{RECOVERY_MAX, SERVICE_MAX, Stage};
 use crate::state::Address;
@@ -28,70 +29,78 @@ fn file_with(names: &str) -> AclFile {
     AclFile { rules: names.split(' ').map(|name| (name.to_owned(), Bytes::from("on"))).collect() }
 }
 
-impl Federation {
-    pub(super) fn start_with_acl_files(&mut self) {
-        self.restart_with(A, "one", "one", "the first file");
-        self.expect(C, "ACL SETUSER typed on", "OK");
-        self.restart_with(B, "one", "one typed", "the rest of a rolling restart");
-        self.restart_with(A, "one", "one typed", "an unchanged file");
-        self.restart_with(B, "two", "two", "an edited file");
-        self.restart_with(C, "one", "two", "a stale file");
-        self.restart_with(B, "one", "one", "a rollback");
+pub(super) fn start_with_acl_files(stage: &mut ClusterStage) {
+    restart_with(stage, A, "one", "one", "the first file");
+    stage.expect(C, "ACL SETUSER typed on", "OK");
+    restart_with(stage, B, "one", "one typed", "the rest of a rolling restart");
+    restart_with(stage, A, "one", "one typed", "an unchanged file");
+    restart_with(stage, B, "two", "two", "an edited file");
+    restart_with(stage, C, "one", "two", "a stale file");
+    restart_with(stage, B, "one", "one", "a rollback");
 
-        // The node writes the file of ACL SAVE, and dies before the log has heard of that.
-        self.expect(C, "ACL SETUSER saved on", "OK");
-        self.present(follower(C), AclFileUse::Announce, file_with("one saved"));
-        self.pass(4 * RETRY_AFTER);
-        self.expect(A, "ACL DELUSER saved", "1");
-        self.restart_with(C, "one saved", "one", "an unconfirmed ACL SAVE");
+    // The node writes the file of ACL SAVE, and dies before the log has heard of that.
+    stage.expect(C, "ACL SETUSER saved on", "OK");
+    present(stage, follower(C), AclFileUse::Announce, file_with("one saved"));
+    stage.pass(4 * RETRY_AFTER);
+    stage.expect(A, "ACL DELUSER saved", "1");
+    restart_with(stage, C, "one saved", "one", "an unconfirmed ACL SAVE");
+}
+
+/// Restarts a follower of a group with the `declared` users in its file, amid a failover of the
+/// metadata group. Afterwards all nodes must have the `expected` users.
+fn restart_with(
+    stage: &mut ClusterStage,
+    group: usize,
+    declared: &str,
+    expected: &str,
+    case: &str,
+) {
+    let at = follower(group);
+    let file = file_with(declared);
+    stage.kill(at);
+    stage.revive(group);
+    present(stage, at, AclFileUse::Start, file.clone());
+    // The seed decides how far the proposal gets.
+    for _ in 0..stage.worlds_mut().rng.below(100) {
+        stage.cluster.take_step(stage.now() + TURN);
     }
+    stage.kill(LEADER);
 
-    /// Restarts a follower of a group with the `declared` users in its file, amid a failover of the
-    /// metadata group. Afterwards all nodes must have the `expected` users.
-    fn restart_with(&mut self, group: usize, declared: &str, expected: &str, case: &str) {
-        let at = follower(group);
-        let file = file_with(declared);
-        self.kill(at);
-        self.revive(group);
-        self.present(at, AclFileUse::Start, file.clone());
-        // The seed decides how far the proposal gets.
-        for _ in 0..self.rng.below(100) {
-            self.take_step(self.now + TURN);
-        }
-        self.kill(LEADER);
-
-        let node = self.worlds[group].nodes()[at.node].incarnation;
-        let digest = Some(file.digest());
-        let is_taken = |it: &Self| it.users_at(at).is_some_and(|it| it.file_of(node) == digest);
-        let limit = self.now + RECOVERY_MAX;
-        while !self.run_until(RETRY_AFTER, is_taken) && self.now < limit && !self.has_failed() {
-            self.present(at, AclFileUse::Start, file.clone());
-        }
-        self.revive(A);
-        self.wait("all nodes learn of an ACL file", SERVICE_MAX, |it| {
-            let nodes = [A, B, C].map(|group| [0, 1, 2].map(|node| Address { group, node }));
-            is_taken(it) && nodes.iter().flatten().all(|node| it.users_at(*node) == it.users_at(at))
-        });
-        let users = self.users_at(at).unwrap_or_default();
-        let names = users.iter().map(|(name, _)| name).filter(|name| *name != Users::DEFAULT);
-        let names = Vec::from_iter(names).join(" ");
-        if names != expected {
-            self.fail(INVARIANT, format!("after {case}, the users are {names}, not {expected}"));
-        }
+    let node = stage.worlds()[group].nodes()[at.node].incarnation;
+    let digest = Some(file.digest());
+    let is_taken =
+        |it: &ClusterStage| users_at(it, at).is_some_and(|it| it.file_of(node) == digest);
+    let limit = stage.now() + RECOVERY_MAX;
+    while !stage.run_until(RETRY_AFTER, is_taken) && stage.now() < limit && !stage.has_failed() {
+        present(stage, at, AclFileUse::Start, file.clone());
     }
-
-    /// Proposes a node's file, as its server does.
-    fn present(&mut self, Address { group, node }: Address, usage: AclFileUse, file: AclFile) {
-        let load = LoadUsers { node: self.worlds[group].nodes()[node].incarnation, usage, file };
-        self.note(group, || format!("ACL FILE at #{node}: {load:?}"));
-        let request = Request::Write(Command::from(load).to_vec().into());
-        let reply_to = ReplyTo { inbox: Arc::new(Nobody), ticket: 0, deadline: Now(u64::MAX) };
-        self.act(group, |world| {
-            world.node(node).turn(|it, now| it.shell.ask(now, request, reply_to))
-        });
+    stage.revive(A);
+    stage.wait("all nodes learn of an ACL file", SERVICE_MAX, |it| {
+        let nodes = [A, B, C].map(|group| [0, 1, 2].map(|node| Address { group, node }));
+        is_taken(it) && nodes.iter().flatten().all(|node| users_at(it, *node) == users_at(it, at))
+    });
+    let users = users_at(stage, at).unwrap_or_default();
+    let names = users.iter().map(|(name, _)| name).filter(|name| *name != Users::DEFAULT);
+    let names = Vec::from_iter(names).join(" ");
+    if names != expected {
+        stage.fail(INVARIANT, format!("after {case}, the users are {names}, not {expected}"));
     }
+}
 
-    fn users_at(&self, Address { group, node }: Address) -> Option<Arc<Users>> {
-        Some(self.worlds[group].nodes()[node].process.as_ref()?.writer.store().users().get())
-    }
+/// Proposes a node's file, as its server does.
+fn present(
+    stage: &mut ClusterStage,
+    Address { group, node }: Address,
+    usage: AclFileUse,
+    file: AclFile,
+) {
+    let load = LoadUsers { node: stage.worlds()[group].nodes()[node].incarnation, usage, file };
+    stage.worlds_mut().note(group, || format!("ACL FILE at #{node}: {load:?}"));
+    let request = Request::Write(Command::from(load).to_vec().into());
+    let reply_to = ReplyTo { inbox: Arc::new(Nobody), ticket: 0, deadline: Now(u64::MAX) };
+    stage.act(group, |world| world.node(node).turn(|it, now| it.shell.ask(now, request, reply_to)));
+}
+
+fn users_at(stage: &ClusterStage, Address { group, node }: Address) -> Option<Arc<Users>> {
+    Some(stage.worlds()[group].nodes()[node].process.as_ref()?.writer.store().users().get())
 }

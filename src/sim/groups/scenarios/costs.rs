@@ -4,11 +4,12 @@ use std::time::Duration;
 
 use nodesync_base::rng::Rng;
 
-use super::stage::{A, B};
+use super::means::{A, B, set_stage};
 use crate::costs::{
     MULTI_WITH_SCRIPT, Meter, REPEATS, SCRIPT, WATCHED_SCRIPT, bytes_of, idealize, repeated,
 };
-use crate::groups::federation::Federation;
+use crate::groups::cluster::ShardedCluster;
+use crate::groups::stage::ClusterStage;
 use crate::linearizability::Seen;
 use crate::options::Options;
 use crate::resp::take_all;
@@ -59,49 +60,50 @@ const CUTTING_PAIRS: [([&str; 2], [usize; 3]); 12] = [
 /// transaction logs its `forget`, which would count as a commit.
 const PAUSE: Duration = Duration::from_millis(80);
 
-fn idle_cluster() -> Federation {
+fn idle_cluster() -> ClusterStage {
     let options = Options { scenario: Some(Scenario::Move), ..Options::default() };
-    let mut cluster = Federation::new(0, &options, &Trace::new(0, false));
-    cluster.worlds.iter_mut().for_each(|world| idealize(world.plan_mut()));
-    cluster.set_stage();
-    cluster
+    let mut stage =
+        ClusterStage { cluster: ShardedCluster::new(0, &options, &Trace::new(0, false)) };
+    stage.worlds_mut().iter_mut().for_each(|world| idealize(world.plan_mut()));
+    set_stage(&mut stage);
+    stage
 }
 
-fn commits_of(cluster: &mut Federation, commands: &str) -> usize {
-    measure(cluster, commands).commits
+fn commits_of(stage: &mut ClusterStage, commands: &str) -> usize {
+    measure(stage, commands).commits
 }
 
-fn measure(cluster: &mut Federation, commands: &str) -> Meter {
-    exchange(cluster, commands).0
+fn measure(stage: &mut ClusterStage, commands: &str) -> Meter {
+    exchange(stage, commands).0
 }
 
 /// Sends a pipeline to a follower of the first group. Returns its costs and its replies.
-fn exchange(cluster: &mut Federation, commands: &str) -> (Meter, Vec<Seen>) {
-    cluster.pass(PAUSE);
-    let client = cluster.worlds[A].new_client(0);
-    let limit = cluster.now + SERVICE_MAX;
-    cluster.act(A, |world| {
+fn exchange(stage: &mut ClusterStage, commands: &str) -> (Meter, Vec<Seen>) {
+    stage.pass(PAUSE);
+    let client = stage.worlds_mut()[A].new_client(0);
+    let limit = stage.now() + SERVICE_MAX;
+    stage.act(A, |world| {
         let connection = world.clients().connect_client(client).unwrap();
         world.clients().send_bytes(connection, &bytes_of(commands), false);
     });
     let (mut meter, count) = (Meter::default(), commands.split("; ").count());
     loop {
-        meter.observe(&cluster.worlds);
-        if let Some(replies) = take_all(cluster.worlds[A].received(client), count) {
+        meter.observe(stage.worlds());
+        if let Some(replies) = take_all(stage.worlds_mut()[A].received(client), count) {
             assert!(replies.iter().all(Result::is_ok), "{commands}: {replies:?}");
             return (meter, replies.into_iter().flatten().collect());
         }
-        assert!(cluster.take_step(limit), "no replies to {commands}");
-        assert_eq!(cluster.worlds.iter().find_map(|world| world.journal().failure()), None);
+        assert!(stage.cluster.take_step(limit), "no replies to {commands}");
+        assert_eq!(stage.worlds().iter().find_map(|world| world.journal().failure()), None);
     }
 }
 
 #[test]
 fn a_pipeline_costs_one_commit_in_any_group_and_two_across_groups() {
-    let mut cluster = idle_cluster();
+    let mut stage = idle_cluster();
     let mut excesses = Vec::new();
     for (pair, most) in PAIRS.into_iter().chain(CUTTING_PAIRS) {
-        let commits = PLACES.map(|keys| commits_of(&mut cluster, &repeated(pair, keys).join("; ")));
+        let commits = PLACES.map(|keys| commits_of(&mut stage, &repeated(pair, keys).join("; ")));
         println!("{REPEATS} × {pair:?}: {commits:?}");
         if commits.iter().zip(most).any(|(commits, most)| !(1..=most).contains(commits)) {
             excesses.push((pair, commits));
@@ -111,23 +113,23 @@ fn a_pipeline_costs_one_commit_in_any_group_and_two_across_groups() {
 
     for mode in ["READONLY", "CONSISTENCY eventual"] {
         let requests = ["INCR k{a}; GET k{a}; SET j{a} 1"; 20].join("; ");
-        assert_eq!(commits_of(&mut cluster, &format!("{mode}; {requests}")), 1, "{mode}");
+        assert_eq!(commits_of(&mut stage, &format!("{mode}; {requests}")), 1, "{mode}");
     }
 
     // The hundred concurrent requests of a web server.
     let script = SCRIPT.replace('$', "limit{b}");
     let requests = format!("INCR s{{b}}; GET s{{a}}; {script}; INCR s{{a}}");
-    assert_eq!(commits_of(&mut cluster, &[&requests[..]; 25].join("; ")), 2);
+    assert_eq!(commits_of(&mut stage, &[&requests[..]; 25].join("; ")), 2);
 }
 
 /// Checks the most commits of 20 × each pair after a first request, for each of the [`PLACES`].
 /// They must fit into the 4 KiB of a connection's first read, or they travel as two pipelines.
-fn assert_costs(cluster: &mut Federation, first: &str, pairs: &[([&str; 2], [usize; 3])]) {
+fn assert_costs(stage: &mut ClusterStage, first: &str, pairs: &[([&str; 2], [usize; 3])]) {
     let mut excesses = Vec::new();
     for &(pair, most) in pairs {
         let commits = PLACES.map(|keys| {
             let piece = repeated(pair, keys)[..2].join("; ");
-            commits_of(cluster, &format!("{first}; {}", [&piece[..]; 20].join("; ")))
+            commits_of(stage, &format!("{first}; {}", [&piece[..]; 20].join("; ")))
         });
         println!("{first}, 20 × {pair:?}: {commits:?}");
         if commits.iter().zip(most).any(|(commits, most)| *commits > most) {
@@ -139,22 +141,23 @@ fn assert_costs(cluster: &mut Federation, first: &str, pairs: &[([&str; 2], [usi
 
 #[test]
 fn keys_after_a_transaction_that_selects_get_its_database() {
-    let mut cluster = idle_cluster();
+    let mut stage = idle_cluster();
     let [there, back] = [1, 0].map(|it| format!("MULTI; SELECT {it}; INCR $; EXEC; INCR $"));
     // Each of the 40 transactions ends a run.
-    assert_costs(&mut cluster, "PING", &[([&there[..], &back[..]], [41, 41, 80])]);
+    assert_costs(&mut stage, "PING", &[([&there[..], &back[..]], [41, 41, 80])]);
 
     for key in ["n{a}", "n{b}"] {
         // The third transaction fails, so database 1 gets only the first two increments.
         let requests =
             [&there[..], &back, "WATCH $; INCR $", &there, "SELECT 1; INCR $"].join("; ");
-        let (_, replies) = exchange(&mut cluster, &requests.replace('$', key));
+        let (_, replies) = exchange(&mut stage, &requests.replace('$', key));
         let expected = [Seen::Nil, Seen::Integer(4), Seen::Done, Seen::Integer(3)];
         assert!(replies.ends_with(&expected), "{key}: {replies:?}");
     }
 }
 
 const PUBLISHING_SCRIPT: &str = "EVAL redis.call('PUBLISH','c',redis.call('INCR',KEYS[1])) 1 $";
+
 const READING_SCRIPT: &str = "EVAL_RO return(redis.call('GET',KEYS[1])) 1 $";
 
 #[test]
@@ -169,9 +172,9 @@ fn messages_before_scripts_that_publish_share_their_commits() {
 
 #[test]
 fn messages_among_notifications_take_one_transaction() {
-    let mut cluster = idle_cluster();
-    cluster.worlds[A].plan_mut().notifying_node = Some(0);
-    assert_eq!(commits_of(&mut cluster, "INCR k{b}; PUBLISH c m; PUBLISH c m"), 1);
+    let mut stage = idle_cluster();
+    stage.worlds_mut()[A].plan_mut().notifying_node = Some(0);
+    assert_eq!(commits_of(&mut stage, "INCR k{b}; PUBLISH c m; PUBLISH c m"), 1);
     let with_script = format!("MULTI; {SCRIPT}; PUBLISH c m; EXEC");
     let pairs = [
         (["SET $ 1", "INCR $; PUBLISH c m"], [1, 2, 2]),
@@ -182,7 +185,7 @@ fn messages_among_notifications_take_one_transaction() {
         (["SET $ 1", "WATCH $; MULTI; INCR $; EXEC; PUBLISH c m"], [1, 40, 59]),
         (["PING", &with_script[..]], [1, 20, 20]),
     ];
-    assert_costs(&mut cluster, "PING", &pairs);
+    assert_costs(&mut stage, "PING", &pairs);
 }
 
 #[test]
@@ -200,9 +203,9 @@ fn eventual_commands_share_the_commits_of_any_group() {
         // The first eventual write goes by itself.
         (["GET $", "SET $ 1"], [1, 2, 3]),
     ];
-    let mut cluster = idle_cluster();
+    let mut stage = idle_cluster();
     for mode in ["READONLY", "CONSISTENCY eventual"] {
-        assert_costs(&mut cluster, mode, &pairs);
+        assert_costs(&mut stage, mode, &pairs);
     }
 }
 
@@ -210,24 +213,24 @@ fn eventual_commands_share_the_commits_of_any_group() {
 /// pipeline has seen the second write, it must see the first.
 #[test]
 fn a_read_index_serves_a_run_only_until_its_next_request_to_another_group() {
-    let mut cluster = idle_cluster();
+    let mut stage = idle_cluster();
     let script = SCRIPT.replace('$', "k{b}");
     for (between, read_rounds) in [("INCR k{a}", 1), ("INCR k{b}", 2), (&script[..], 2)] {
         // The first key is elsewhere, so the run goes on in sections, and each WATCH is a read.
         let pipeline = ["INCR j{b}; WATCH k{a}", between, "WATCH j{a}"].join("; ");
-        assert_eq!(measure(&mut cluster, &pipeline).read_rounds_of(A, 0), read_rounds, "{between}");
+        assert_eq!(measure(&mut stage, &pipeline).read_rounds_of(A, 0), read_rounds, "{between}");
     }
 }
 
 #[test]
 fn a_transaction_that_finds_another_groups_key_takes_its_watched_states_along() {
-    let mut cluster = idle_cluster();
+    let mut stage = idle_cluster();
     let transaction = "MULTI; EVAL return(redis.call('INCR',ARGV[1])) 0 n{b}; EXEC";
     // Only the first of the two finds its watched key unchanged.
     for between in ["GET k{a}", "INCR k{a}"] {
-        measure(&mut cluster, &["INCR k{a}; WATCH k{a}", between, transaction].join("; "));
+        measure(&mut stage, &["INCR k{a}; WATCH k{a}", between, transaction].join("; "));
     }
-    measure(&mut cluster, "EVAL assert(redis.call('GET',KEYS[1])=='1') 1 n{b}");
+    measure(&mut stage, "EVAL assert(redis.call('GET',KEYS[1])=='1') 1 n{b}");
 }
 
 #[test]
@@ -237,7 +240,7 @@ fn the_same_transactions_are_discarded_wherever_their_keys_are() {
     let watches = ["WATCH $", "WATCH $", "WATCH $ #", "WATCH $; UNWATCH"];
     let transactions = ["MULTI; INCR $; GET #; EXEC", MULTI_WITH_SCRIPT];
     let kinds: [&[&str]; 4] = [&others, &watches, &others, &transactions];
-    let mut cluster = idle_cluster();
+    let mut stage = idle_cluster();
     let mut rng = Rng::new(0);
     for round in 0..12 {
         let mut requests = Vec::new();
@@ -249,7 +252,7 @@ fn the_same_transactions_are_discarded_wherever_their_keys_are() {
         let pipeline = requests.join("; ");
         let replies = [0, 1, 2].map(|place| {
             let [one, other] = PLACES[place].map(|key| format!("{key}{round}.{place}"));
-            exchange(&mut cluster, &pipeline.replace('<', &one).replace('>', &other)).1
+            exchange(&mut stage, &pipeline.replace('<', &one).replace('>', &other)).1
         });
         assert_eq!([&replies[1], &replies[2]], [&replies[0]; 2], "{pipeline}");
     }
@@ -257,13 +260,13 @@ fn the_same_transactions_are_discarded_wherever_their_keys_are() {
 
 #[test]
 fn a_transaction_whose_result_is_lost_is_unknown_and_done_once() {
-    let mut cluster = idle_cluster();
+    let mut stage = idle_cluster();
     let transaction = MULTI_WITH_SCRIPT.replace('$', "k{b}");
-    measure(&mut cluster, &transaction);
-    let silence = cluster.worlds[A].plan().request_timeout + Duration::from_secs(1);
-    cluster.cut_one_way(B, A, silence);
-    let pending = cluster.send_together(A, &transaction);
-    cluster.expect_reply(&pending, "UNKNOWN");
-    assert_eq!(cluster.worlds.iter().find_map(|world| world.journal().failure()), None);
-    assert_eq!(cluster.ownership.served_value("k{b}"), Some(b"2".to_vec()));
+    measure(&mut stage, &transaction);
+    let silence = stage.worlds()[A].plan().request_timeout + Duration::from_secs(1);
+    stage.cut_one_way(B, A, silence);
+    let pending = stage.send_together(A, &transaction);
+    stage.expect_reply(&pending, "UNKNOWN");
+    assert_eq!(stage.worlds().iter().find_map(|world| world.journal().failure()), None);
+    assert_eq!(stage.committed().served_value("k{b}"), Some(b"2".to_vec()));
 }

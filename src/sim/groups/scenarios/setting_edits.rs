@@ -11,14 +11,17 @@ use nodesync_groups::Facts;
 use nodesync_protocol::Password;
 use nodesync_service::{ClusterView, Declarer, ReplyTo, Request};
 
-use super::stage::{A, B, C, follower};
-use crate::groups::federation::{Federation, TURN};
+use super::means::{A, B, C};
+use crate::groups::cluster::TURN;
+use crate::groups::stage::{ClusterStage, follower};
 use crate::node::sweeps::Nobody;
 use crate::stage::{RECOVERY_MAX, SERVICE_MAX, Stage};
 use crate::state::Address;
 
 const POLICY_HOLDS: &str = "only an edited file changes the eviction policy";
+
 const KEY_HOLDS: &str = "each member encrypts to the cluster's key";
+
 const PASSWORD_HOLDS: &str = "only an edited file changes the password, and at all members";
 
 /// The time after which a node repeats its proposal.
@@ -37,227 +40,224 @@ struct File {
 /// The file with which each member has started.
 type Files = BTreeMap<Address, File>;
 
-impl Federation {
-    pub(super) fn edit_policies(&mut self) {
-        let file = |policy| File { policy, key: "", password: "" };
-        let (lru, lfu, none) = (file("allkeys-lru"), file("allkeys-lfu"), file(""));
-        let files = &mut all_with(lru);
-        self.expect(C, "CONFIG SET maxmemory-policy volatile-ttl", "OK");
-        // The first start of each node only records its file.
-        self.restart_by(files, follower(A), lru);
-        self.await_policy(files, "volatile-ttl");
-        // One start without the flag is no edit, and neither is its return.
-        for file in [none, lru] {
-            self.restart_by(files, follower(B), file);
-            self.await_policy(files, "volatile-ttl");
-        }
-        // An edit takes effect once, although each node brings it.
-        self.restart_by(files, follower(B), lfu);
-        self.await_policy(files, "allkeys-lfu");
-        self.expect(C, "CONFIG SET maxmemory-policy volatile-lru", "OK");
-        self.restart_by(files, follower(A), lfu);
-        self.await_policy(files, "volatile-lru");
-        // The flag ends with the last member that has it, in whichever group.
-        let last = follower([A, B, C][self.rng.below(3) as usize]);
-        files.iter_mut().filter(|(at, _)| **at != last).for_each(|(_, file)| *file = none);
-        self.restart_by(files, last, files[&last]);
-        self.await_policy(files, "volatile-lru");
-        self.restart_by(files, last, none);
-        self.await_policy(files, "noeviction");
-        self.restart_by(files, follower(C), lfu);
-        self.await_policy(files, "allkeys-lfu");
-        // The last member with the flag is replaced by one without it.
-        self.restart_by(files, follower(B), lfu);
-        self.restart_by(files, follower(B), none);
-        self.await_policy(files, "allkeys-lfu");
-        self.replace_member(files, follower(C), none);
-        self.await_policy(files, "noeviction");
+pub(super) fn edit_policies(stage: &mut ClusterStage) {
+    let file = |policy| File { policy, key: "", password: "" };
+    let (lru, lfu, none) = (file("allkeys-lru"), file("allkeys-lfu"), file(""));
+    let files = &mut all_with(lru);
+    stage.expect(C, "CONFIG SET maxmemory-policy volatile-ttl", "OK");
+    // The first start of each node only records its file.
+    restart_by(stage, files, follower(A), lru);
+    await_policy(stage, files, "volatile-ttl");
+    // One start without the flag is no edit, and neither is its return.
+    for file in [none, lru] {
+        restart_by(stage, files, follower(B), file);
+        await_policy(stage, files, "volatile-ttl");
     }
+    // An edit takes effect once, although each node brings it.
+    restart_by(stage, files, follower(B), lfu);
+    await_policy(stage, files, "allkeys-lfu");
+    stage.expect(C, "CONFIG SET maxmemory-policy volatile-lru", "OK");
+    restart_by(stage, files, follower(A), lfu);
+    await_policy(stage, files, "volatile-lru");
+    // The flag ends with the last member that has it, in whichever group.
+    let last = follower([A, B, C][stage.worlds_mut().rng.below(3) as usize]);
+    files.iter_mut().filter(|(at, _)| **at != last).for_each(|(_, file)| *file = none);
+    restart_by(stage, files, last, files[&last]);
+    await_policy(stage, files, "volatile-lru");
+    restart_by(stage, files, last, none);
+    await_policy(stage, files, "noeviction");
+    restart_by(stage, files, follower(C), lfu);
+    await_policy(stage, files, "allkeys-lfu");
+    // The last member with the flag is replaced by one without it.
+    restart_by(stage, files, follower(B), lfu);
+    restart_by(stage, files, follower(B), none);
+    await_policy(stage, files, "allkeys-lfu");
+    replace_member(stage, files, follower(C), none);
+    await_policy(stage, files, "noeviction");
+}
 
-    pub(super) fn edit_keys(&mut self) {
-        let file = |key| File { policy: "", key, password: "" };
-        let files = &mut all_with(file(""));
-        self.restart_by(files, follower(A), file(""));
-        self.await_key(files, "none");
-        self.back_up(B);
-        self.restart_by(files, follower(C), file("old"));
-        self.await_key(files, "old");
-        // The backup has no key, and neither have the files of its nodes.
-        self.restore(B);
-        self.declare_all(files, true);
-        self.settle();
-        self.await_key(files, "old");
-        // A rotation; an unchanged old file; and files that all lack the line.
-        for (group, key) in [(A, "new"), (C, "old"), (C, ""), (A, ""), (C, "old")] {
-            self.restart_by(files, follower(group), file(key));
-            self.await_key(files, "new");
-        }
-        self.restart_by(files, follower(A), file("none"));
-        self.await_key(files, "none");
+pub(super) fn edit_keys(stage: &mut ClusterStage) {
+    let file = |key| File { policy: "", key, password: "" };
+    let files = &mut all_with(file(""));
+    restart_by(stage, files, follower(A), file(""));
+    await_key(stage, files, "none");
+    stage.back_up(B);
+    restart_by(stage, files, follower(C), file("old"));
+    await_key(stage, files, "old");
+    // The backup has no key, and neither have the files of its nodes.
+    stage.cluster.restore(B);
+    declare_all(stage, files, true);
+    stage.settle();
+    await_key(stage, files, "old");
+    // A rotation; an unchanged old file; and files that all lack the line.
+    for (group, key) in [(A, "new"), (C, "old"), (C, ""), (A, ""), (C, "old")] {
+        restart_by(stage, files, follower(group), file(key));
+        await_key(stage, files, "new");
     }
+    restart_by(stage, files, follower(A), file("none"));
+    await_key(stage, files, "none");
+}
 
-    pub(super) fn edit_passwords(&mut self) {
-        let file = |password| File { policy: "", key: "", password };
-        let files = &mut all_with(file("first"));
-        self.restart_by(files, follower(A), file("first"));
-        self.await_password(files, "first");
-        self.expect(C, "CONFIG SET requirepass typed", "OK");
-        for (group, password, valid) in [
-            // An unchanged file, a missing line, and its return change nothing.
-            (A, "first", "typed"),
-            (B, "", "typed"),
-            (B, "first", "typed"),
-            // An edit at one member holds for all, whatever their files say.
-            (B, "second", "second"),
-            (A, "third", "third"),
-            // This edit has been overtaken.
-            (C, "second", "third"),
-        ] {
-            self.restart_by(files, follower(group), file(password));
-            self.await_password(files, valid);
-        }
-        // The password ends with the last file that has one.
-        files.iter_mut().filter(|(at, _)| **at != follower(C)).for_each(|(_, it)| *it = file(""));
-        self.await_password(files, "third");
-        self.restart_by(files, follower(C), file(""));
-        self.await_password(files, "first second typed third");
+pub(super) fn edit_passwords(stage: &mut ClusterStage) {
+    let file = |password| File { policy: "", key: "", password };
+    let files = &mut all_with(file("first"));
+    restart_by(stage, files, follower(A), file("first"));
+    await_password(stage, files, "first");
+    stage.expect(C, "CONFIG SET requirepass typed", "OK");
+    for (group, password, valid) in [
+        // An unchanged file, a missing line, and its return change nothing.
+        (A, "first", "typed"),
+        (B, "", "typed"),
+        (B, "first", "typed"),
+        // An edit at one member holds for all, whatever their files say.
+        (B, "second", "second"),
+        (A, "third", "third"),
+        // This edit has been overtaken.
+        (C, "second", "third"),
+    ] {
+        restart_by(stage, files, follower(group), file(password));
+        await_password(stage, files, valid);
     }
+    // The password ends with the last file that has one.
+    files.iter_mut().filter(|(at, _)| **at != follower(C)).for_each(|(_, it)| *it = file(""));
+    await_password(stage, files, "third");
+    restart_by(stage, files, follower(C), file(""));
+    await_password(stage, files, "first second typed third");
+}
 
-    /// Restarts a follower with this file. All members then declare their files, amid a failover of
-    /// the metadata group.
-    fn restart_by(&mut self, files: &mut Files, at: Address, file: File) {
-        self.kill(at);
-        files.insert(at, file);
-        self.revive(at.group);
-        self.propose_declarations(files);
-        // The seed decides how far the proposals get.
-        for _ in 0..self.rng.below(100) {
-            self.take_step(self.now + TURN);
-        }
-        self.kill(Address { group: A, node: LEADER });
-        self.pass(RETRY_AFTER);
-        self.revive(A);
-        self.declare_all(files, false);
+/// Restarts a follower with this file. All members then declare their files, amid a failover of
+/// the metadata group.
+fn restart_by(stage: &mut ClusterStage, files: &mut Files, at: Address, file: File) {
+    stage.kill(at);
+    files.insert(at, file);
+    stage.revive(at.group);
+    propose_declarations(stage, files);
+    // The seed decides how far the proposals get.
+    for _ in 0..stage.worlds_mut().rng.below(100) {
+        stage.cluster.take_step(stage.now() + TURN);
     }
+    stage.kill(Address { group: A, node: LEADER });
+    stage.pass(RETRY_AFTER);
+    stage.revive(A);
+    declare_all(stage, files, false);
+}
 
-    /// Removes a member. The simulator lets its node join again, with a new directory.
-    fn replace_member(&mut self, files: &mut Files, at: Address, file: File) {
-        let removal = MemberChange::Remove(self.worlds[at.group].nodes()[at.node].id);
-        self.act(at.group, |world| world.node(LEADER).ask_for_change(&removal));
-        files.insert(at, file);
-        self.pass(4 * RETRY_AFTER);
-        self.declare_all(files, false);
-    }
+/// Removes a member. The simulator lets its node join again, with a new directory.
+fn replace_member(stage: &mut ClusterStage, files: &mut Files, at: Address, file: File) {
+    let removal = MemberChange::Remove(stage.worlds()[at.group].nodes()[at.node].id);
+    stage.act(at.group, |world| world.node(LEADER).ask_for_change(&removal));
+    files.insert(at, file);
+    stage.pass(4 * RETRY_AFTER);
+    declare_all(stage, files, false);
+}
 
-    /// Lets the members propose until none has a declaration left. With `must_encrypt`, none may be
-    /// ready to upload plain text at any turn.
-    fn declare_all(&mut self, files: &Files, must_encrypt: bool) {
-        let is_done = |it: &Self| {
-            files.iter().all(|(at, file)| {
-                it.declarer(*at, *file).is_some_and(|(declarer, view)| {
-                    declarer.next(&view).is_none() && declarer.encryption(&view).is_some()
-                })
+/// Lets the members propose until none has a declaration left. With `must_encrypt`, none may be
+/// ready to upload plain text at any turn.
+fn declare_all(stage: &mut ClusterStage, files: &Files, must_encrypt: bool) {
+    let is_done = |it: &ClusterStage| {
+        files.iter().all(|(at, file)| {
+            declarer(it, *at, *file).is_some_and(|(declarer, view)| {
+                declarer.next(&view).is_none() && declarer.encryption(&view).is_some()
             })
-        };
-        let leaks = |it: &Self| must_encrypt && it.keys(files).any(|key| key == "none");
-        let limit = self.now + RECOVERY_MAX;
-        while !is_done(self) && !self.has_failed() {
-            self.propose_declarations(files);
-            self.run_until(RETRY_AFTER, |it| is_done(it) || leaks(it));
-            self.demand(KEY_HOLDS, "no member would upload plain text", !leaks(self));
-            self.demand("each declaration is recorded", "it is in time", self.now < limit);
-        }
+        })
+    };
+    let leaks = |it: &ClusterStage| must_encrypt && keys(it, files).any(|key| key == "none");
+    let limit = stage.now() + RECOVERY_MAX;
+    while !is_done(stage) && !stage.has_failed() {
+        propose_declarations(stage, files);
+        stage.run_until(RETRY_AFTER, |it| is_done(it) || leaks(it));
+        stage.demand(KEY_HOLDS, "no member would upload plain text", !leaks(stage));
+        stage.demand("each declaration is recorded", "it is in time", stage.now() < limit);
     }
+}
 
-    fn propose_declarations(&mut self, files: &Files) {
-        for (&at, &file) in files {
-            let next = self.declarer(at, file).and_then(|(declarer, view)| declarer.next(&view));
-            let Some(command) = next else { continue };
-            self.note(at.group, || format!("#{} declares {:?}", at.node, (file.policy, file.key)));
-            let reply_to = ReplyTo { inbox: Arc::new(Nobody), ticket: 0, deadline: Now(u64::MAX) };
-            let request = Request::Write(command);
-            self.act(at.group, |world| {
-                world.node(at.node).turn(|it, now| it.shell.ask(now, request, reply_to))
-            });
-        }
-    }
-
-    /// The declarer of a node that runs with this file, and its view.
-    fn declarer(&self, at: Address, file: File) -> Option<(Declarer, ClusterView)> {
-        let node = &self.worlds[at.group].nodes()[at.node];
-        let process = node.process.as_ref()?;
-        let (store, replica) = (process.writer.store(), process.shell.replica());
-        let facts = Facts::of(replica);
-        let declarer = Declarer {
-            id: node.id,
-            directory: node.incarnation,
-            policy: file.policy.parse().ok(),
-            encryption: Encryption::of(file.key),
-            password: Some(file.password).filter(|it| !it.is_empty()).map(digest),
-            declares_password: true,
-            uploads: true,
-        };
-        let view = ClusterView {
-            is_current: store.applied() >= facts.awaited && !replica.awaits_level(),
-            store,
-            group: facts.group?,
-            level: facts.level,
-            metadata_level: Some(self.level(A)),
-            metadata_digest: None,
-            peers_lack_policy: false,
-            peer_encryption: Encryption::Unset,
-        };
-        Some((declarer, view))
-    }
-
-    /// The keys of the members that are ready to upload.
-    fn keys(&self, files: &Files) -> impl Iterator<Item = String> {
-        let declarers = files.iter().filter_map(|(at, file)| self.declarer(*at, *file));
-        declarers.filter_map(|(declarer, view)| Some(declarer.encryption(&view)?.to_string()))
-    }
-
-    fn await_key(&mut self, files: &Files, expected: &str) {
-        self.await_lasting(files, KEY_HOLDS, |it| {
-            it.keys(files).filter(|key| key == expected).count() == files.len()
+fn propose_declarations(stage: &mut ClusterStage, files: &Files) {
+    for (&at, &file) in files {
+        let next = declarer(stage, at, file).and_then(|(declarer, view)| declarer.next(&view));
+        let Some(command) = next else { continue };
+        stage
+            .worlds_mut()
+            .note(at.group, || format!("#{} declares {:?}", at.node, (file.policy, file.key)));
+        let reply_to = ReplyTo { inbox: Arc::new(Nobody), ticket: 0, deadline: Now(u64::MAX) };
+        let request = Request::Write(command);
+        stage.act(at.group, |world| {
+            world.node(at.node).turn(|it, now| it.shell.ask(now, request, reply_to))
         });
     }
+}
 
-    fn await_policy(&mut self, files: &Files, expected: &str) {
-        self.await_lasting(files, POLICY_HOLDS, |it| {
-            files.iter().all(|(at, file)| {
-                let view = it.declarer(*at, *file).map(|(_, view)| view);
-                view.is_some_and(|view| view.store.policies().get().to_string() == expected)
-            })
-        });
-    }
+/// The declarer of a node that runs with this file, and its view.
+fn declarer(stage: &ClusterStage, at: Address, file: File) -> Option<(Declarer, ClusterView)> {
+    let node = &stage.worlds()[at.group].nodes()[at.node];
+    let process = node.process.as_ref()?;
+    let (store, replica) = (process.writer.store(), process.shell.replica());
+    let facts = Facts::of(replica);
+    let declarer = Declarer {
+        id: node.id,
+        directory: node.incarnation,
+        policy: file.policy.parse().ok(),
+        encryption: Encryption::of(file.key),
+        password: Some(file.password).filter(|it| !it.is_empty()).map(digest),
+        declares_password: true,
+        uploads: true,
+    };
+    let view = ClusterView {
+        is_current: store.applied() >= facts.awaited && !replica.awaits_level(),
+        store,
+        group: facts.group?,
+        level: facts.level,
+        metadata_level: Some(stage.committed().level(A)),
+        metadata_digest: None,
+        peers_lack_policy: false,
+        peer_encryption: Encryption::Unset,
+    };
+    Some((declarer, view))
+}
 
-    /// Waits until each member accepts these passwords, and no other one of the scenario.
-    fn await_password(&mut self, files: &Files, expected: &str) {
-        self.await_lasting(files, PASSWORD_HOLDS, |it| {
-            files.iter().all(|(at, file)| {
-                let Some((declarer, view)) = it.declarer(*at, *file) else { return false };
-                let user = view.store.users().get().get(Users::DEFAULT).unwrap_or_default();
-                let opens = |guess: &&str| user.accepts(&digest(guess), declarer.password.as_ref());
-                ["first", "second", "typed", "third"]
-                    .into_iter()
-                    .filter(opens)
-                    .eq(expected.split(' '))
-            })
-        });
-    }
+/// The keys of the members that are ready to upload.
+fn keys(stage: &ClusterStage, files: &Files) -> impl Iterator<Item = String> {
+    let declarers = files.iter().filter_map(|(at, file)| declarer(stage, *at, *file));
+    declarers.filter_map(|(declarer, view)| Some(declarer.encryption(&view)?.to_string()))
+}
 
-    /// Waits for a state, after the declarations that the latest ones have made due. A wrong change
-    /// has had the time to reach all groups by then.
-    fn await_lasting(
-        &mut self,
-        files: &Files,
-        promise: &'static str,
-        holds: impl Fn(&Self) -> bool,
-    ) {
-        self.pass(2 * RETRY_AFTER);
-        self.declare_all(files, false);
-        self.wait(promise, SERVICE_MAX, holds);
-    }
+fn await_key(stage: &mut ClusterStage, files: &Files, expected: &str) {
+    await_lasting(stage, files, KEY_HOLDS, |it| {
+        keys(it, files).filter(|key| key == expected).count() == files.len()
+    });
+}
+
+fn await_policy(stage: &mut ClusterStage, files: &Files, expected: &str) {
+    await_lasting(stage, files, POLICY_HOLDS, |it| {
+        files.iter().all(|(at, file)| {
+            let view = declarer(it, *at, *file).map(|(_, view)| view);
+            view.is_some_and(|view| view.store.policies().get().to_string() == expected)
+        })
+    });
+}
+
+/// Waits until each member accepts these passwords, and no other one of the scenario.
+fn await_password(stage: &mut ClusterStage, files: &Files, expected: &str) {
+    await_lasting(stage, files, PASSWORD_HOLDS, |it| {
+        files.iter().all(|(at, file)| {
+            let Some((declarer, view)) = declarer(it, *at, *file) else { return false };
+            let user = view.store.users().get().get(Users::DEFAULT).unwrap_or_default();
+            let opens = |guess: &&str| user.accepts(&digest(guess), declarer.password.as_ref());
+            ["first", "second", "typed", "third"].into_iter().filter(opens).eq(expected.split(' '))
+        })
+    });
+}
+
+/// Waits for a state, after the declarations that the latest ones have made due. A wrong change
+/// has had the time to reach all groups by then.
+fn await_lasting(
+    stage: &mut ClusterStage,
+    files: &Files,
+    promise: &'static str,
+    holds: impl Fn(&ClusterStage) -> bool,
+) {
+    stage.pass(2 * RETRY_AFTER);
+    declare_all(stage, files, false);
+    stage.wait(promise, SERVICE_MAX, holds);
 }
 
 fn digest(password: &str) -> [u8; 32] {
