@@ -32,8 +32,7 @@ pub fn import(
             target.abandon_parts()?;
             target.finish()?;
             let keys = counted(found.keys, "key before is", "keys before are");
-            let text = format!("{}; the {keys} imported", failure.text);
-            Err(Failure::data(text))
+            Err(failure.followed_by(&format!("; the {keys} imported")))
         }
         imported => imported,
     }

@@ -1,6 +1,10 @@
-//! The words that every layer speaks: nodes ([`NodeId`]), places in the log ([`Term`], [`Index`]),
-//! requests ([`Proposal`]) and their results ([`Outcome`], [`Rejected`], [`Unknown`]).
-//! Plain values and their byte forms; no behaviour.
+//! The types that several layers share: nodes ([`NodeId`]), positions in the log ([`Term`],
+//! [`Index`]), requests ([`Proposal`]) and their results ([`Outcome`], [`Rejected`], [`Unknown`]).
+//!
+//! Each type comes with its byte form, and with the rules on which the layers must agree: which
+//! changes of [`Members`] are allowed, what a feature [`Level`] permits, how a [`glob`] pattern
+//! matches, and how Redis parses and prints numbers. A few types hold state that threads share,
+//! such as the budget of [`WorkingMemory`].
 
 mod awaited;
 mod compact_map;
