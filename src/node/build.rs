@@ -48,7 +48,7 @@ fn from_repository() -> Option<(String, String)> {
     }
     // Git's own files are not watched: each run of this script makes Cargo compile the whole crate
     // again. A path that does not exist would run it at every build.
-    for path in SOURCES.iter().filter(|it| root.join(it).exists()) {
+    for path in SOURCES.iter().filter(|source| root.join(source).exists()) {
         println!("cargo::rerun-if-changed={ROOT}/{path}");
     }
     let shown = git(&["show", "--no-patch", "--abbrev=12", "--format=%h %ct"])?;

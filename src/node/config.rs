@@ -159,11 +159,11 @@ impl Config {
             ("aclfile", path(&self.users.aclfile)),
             ("advertise-external", self.endpoints.listed(true)),
             ("advertise-internal", self.endpoints.listed(false)),
-            ("archive", archive.map_or(String::new(), |it| it.location.display().to_string())),
+            ("archive", archive.map_or(String::new(), |plan| plan.location.display().to_string())),
             ("archive-keep", archive.map_or(0, |plan| plan.keep.as_secs()).to_string()),
             (
                 "archive-snapshot-every",
-                archive.map_or(0, |it| it.snapshot_every.as_secs()).to_string(),
+                archive.map_or(0, |plan| plan.snapshot_every.as_secs()).to_string(),
             ),
             ("availability-zone", self.zone.clone().unwrap_or_default()),
             ("backup-dir", backups.map_or(String::new(), |plan| plan.dir.display().to_string())),
@@ -171,7 +171,7 @@ impl Config {
             ("backup-keep", backups.map_or(0, |plan| plan.keep).to_string()),
             (
                 "bind",
-                self.bind_also.iter().fold(self.bind.to_string(), |all, it| format!("{all} {it}")),
+                self.bind_also.iter().fold(self.bind.to_string(), |all, ip| format!("{all} {ip}")),
             ),
             ("daemonize", switch(self.process.daemonizes())),
             ("id", self.id.to_string()),

@@ -23,8 +23,11 @@ pub fn full_version() -> &'static str {
 /// The version with what is known of its source: a commit, and its time in seconds since 1970.
 fn described(commit: &str, seconds: &str) -> String {
     let day = seconds.parse::<u64>().ok().map(|seconds| date(seconds / 86_400));
-    let known: Vec<&str> =
-        [Some(commit), day.as_deref()].into_iter().flatten().filter(|it| !it.is_empty()).collect();
+    let known: Vec<&str> = [Some(commit), day.as_deref()]
+        .into_iter()
+        .flatten()
+        .filter(|part| !part.is_empty())
+        .collect();
     if known.is_empty() { VERSION.into() } else { format!("{VERSION} ({})", known.join(" ")) }
 }
 

@@ -47,7 +47,7 @@ const NO_ENTRY: Index = 0;
 pub struct Caches {
     /// Lock order: this table, then a client's push queue, then an event loop's mailbox. The holder
     /// of this lock waits for nothing else.
-    table: Mutex<TrackedKeys<Way>>,
+    table: Mutex<TrackedKeys<InvalidationTarget>>,
     /// True if any client tracks keys. Relaxed is enough: a client sets the flag before it reads,
     /// and a writer checks the flag after its write. If the client has read the old value, it held
     /// the lock of the key's slot before the writer did, so the writer sees the flag.
@@ -62,7 +62,7 @@ pub struct Caches {
 
 /// The recipient of a tracking client's invalidations.
 #[derive(Clone)]
-struct Way {
+struct InvalidationTarget {
     client: Arc<ConnectedClient>,
     /// With REDIRECT, the client that gets the invalidations instead.
     redirect: Option<Arc<ConnectedClient>>,
@@ -94,12 +94,16 @@ impl Caches {
         tracking: Option<Tracking>,
     ) {
         client.has_lost_redirect.store(false, Ordering::Relaxed);
-        let way = Way { client: Arc::clone(client), redirect };
-        self.change_options(client, |table| table.change(client.id, way, tracking));
+        let target = InvalidationTarget { client: Arc::clone(client), redirect };
+        self.change_options(client, |table| table.change(client.id, target, tracking));
     }
 
     /// Changes the options of a client, and counts their BCAST prefixes as client memory.
-    fn change_options(&self, client: &ConnectedClient, change: impl FnOnce(&mut TrackedKeys<Way>)) {
+    fn change_options(
+        &self,
+        client: &ConnectedClient,
+        change: impl FnOnce(&mut TrackedKeys<InvalidationTarget>),
+    ) {
         let mut table = self.table.lock();
         let (of_all, of_client) = (table.prefix_bytes(), table.prefix_bytes_of(client.id));
         change(&mut table);
@@ -116,8 +120,8 @@ impl Caches {
         redirect: Option<Arc<ConnectedClient>>,
         tracking: Tracking,
     ) {
-        let way = Way { client: Arc::clone(client), redirect };
-        self.change_options(client, |table| table.overlap(client.id, way, tracking));
+        let target = InvalidationTarget { client: Arc::clone(client), redirect };
+        self.change_options(client, |table| table.overlap(client.id, target, tracking));
     }
 
     /// Ends the oldest options that [`Caches::overlap`] has kept in force for this client.
@@ -150,36 +154,36 @@ impl Caches {
         self.evict_excess(&mut table);
     }
 
-    fn evict_excess(&self, table: &mut TrackedKeys<Way>) {
+    fn evict_excess(&self, table: &mut TrackedKeys<InvalidationTarget>) {
         let keys_max = match self.keys_max.load(Ordering::Relaxed) {
             0 => usize::MAX,
             keys_max => keys_max,
         };
         let bytes_max = BYTES_MAX.min(self.memory.max() / CLIENTS_PART);
         let limits = TrackingLimits { keys_max, bytes_max };
-        table.evict_excess(limits, |stale, ways| self.tell(stale, NO_ENTRY, ways));
+        table.evict_excess(limits, |stale, targets| self.tell(stale, NO_ENTRY, targets));
     }
 
     /// Reports that a client has the outcomes of its writes ([`TrackedKeys::end_writes`]).
     pub fn end_writes(&self, client: &ConnectedClient, run: u64, own: &[ChangeSource]) {
-        let tell = |stale, ways| self.tell(stale, NO_ENTRY, ways);
+        let tell = |stale, targets| self.tell(stale, NO_ENTRY, targets);
         self.table.lock().end_writes(client.id, run, own, tell);
     }
 
     /// Reports that the store has changed or deleted these keys.
     pub fn changed(&self, keys: &[Key], source: ChangeSource) {
         let entry = if let ChangeSource::Entry(index) = source { index } else { NO_ENTRY };
-        self.table.lock().changed(keys, source, |stale, ways| self.tell(stale, entry, ways));
+        self.table.lock().changed(keys, source, |stale, targets| self.tell(stale, entry, targets));
     }
 
     /// Reports that this log entry has replaced the whole state of the store.
     pub fn all_changed(&self, entry: Index) {
-        self.table.lock().all_changed(|stale, ways| self.tell(stale, entry, ways));
+        self.table.lock().all_changed(|stale, targets| self.tell(stale, entry, targets));
     }
 
-    fn tell(&self, stale: Stale, entry: Index, ways: Vec<Way>) {
+    fn tell(&self, stale: Stale, entry: Index, targets: Vec<InvalidationTarget>) {
         let said = Said::new(Push::invalidation(stale).of_entry(entry), &self.memory);
-        for Way { client, redirect } in ways {
+        for InvalidationTarget { client, redirect } in targets {
             let is_open = match redirect {
                 None => client.tell(&said, self.push_bytes_max),
                 Some(other) if !other.has_left.load(Ordering::Relaxed) => {

@@ -80,7 +80,9 @@ impl ConnectedClient {
             }
             ClientTest::Age(seconds) => self.since.elapsed().as_secs() >= *seconds,
             ClientTest::Idle(seconds) => active.elapsed().as_secs() >= *seconds,
-            ClientTest::Flags(flags) => flags.chars().all(|it| self.flags(&profile).contains(it)),
+            ClientTest::Flags(flags) => {
+                flags.chars().all(|flag| self.flags(&profile).contains(flag))
+            }
             ClientTest::Capa(letters) => letters.is_empty() || profile.follows_redirects,
         };
         let is_skipped = filter.skip_self && self.id == asking.id;

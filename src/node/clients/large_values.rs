@@ -37,13 +37,13 @@ impl LargeValue {
 }
 
 #[derive(Default)]
-struct Readers {
+struct ValueReaders {
     clients: Vec<u64>,
     /// The memory of the value, once the store has replaced it.
     retained: Option<Reserved>,
 }
 
-impl Readers {
+impl ValueReaders {
     /// Reserves the value's memory if the store has replaced it. Returns the newly counted bytes.
     fn count_if_retained(&mut self, value: &LargeValue, store: &Store) -> usize {
         if self.retained.is_some() || store.has_record_at(&value.key, value.address) {
@@ -57,7 +57,7 @@ impl Readers {
 /// The large values in the unsent replies of all clients.
 pub(super) struct LargeValues {
     store: Arc<Store>,
-    values: HashMap<LargeValue, Readers>,
+    values: HashMap<LargeValue, ValueReaders>,
 }
 
 impl LargeValues {
@@ -80,8 +80,10 @@ impl LargeValues {
     pub fn remove(&mut self, client: u64, values: &BTreeSet<LargeValue>) -> usize {
         let mut bytes = 0;
         for value in values {
-            let Some(Readers { clients, retained }) = self.values.get_mut(value) else { continue };
-            if let Some(at) = clients.iter().position(|it| *it == client) {
+            let Some(ValueReaders { clients, retained }) = self.values.get_mut(value) else {
+                continue;
+            };
+            if let Some(at) = clients.iter().position(|id| *id == client) {
                 clients.swap_remove(at);
             }
             if clients.is_empty() {
@@ -94,7 +96,10 @@ impl LargeValues {
 
     /// Looks for values that the store has replaced. Returns the newly counted bytes.
     pub fn count_retained(&mut self) -> usize {
-        self.values.iter_mut().map(|(value, it)| it.count_if_retained(value, &self.store)).sum()
+        self.values
+            .iter_mut()
+            .map(|(value, readers)| readers.count_if_retained(value, &self.store))
+            .sum()
     }
 
     /// The clients that retain a replaced value of at least `bytes_min` bytes.
@@ -111,7 +116,7 @@ impl LargeValues {
     /// For each client the bytes that the store holds too: closing the client would not free them.
     pub fn stored_bytes(&self) -> HashMap<u64, usize> {
         let mut bytes = HashMap::new();
-        for (value, readers) in self.values.iter().filter(|(_, it)| it.retained.is_none()) {
+        for (value, readers) in self.values.iter().filter(|(_, entry)| entry.retained.is_none()) {
             for client in &readers.clients {
                 *bytes.entry(*client).or_insert(0) += value.bytes;
             }

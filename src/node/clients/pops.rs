@@ -38,7 +38,7 @@ use super::registry::ConnectedClient;
 use crate::threading::waker::waker;
 
 /// The clients of a node that are blocked on keys.
-pub struct Pops {
+pub struct BlockedClients {
     table: Mutex<WaitingPops<Arc<ConnectedClient>>>,
     /// False if the table is unused. Then the apply thread need not report changes.
     are_there: AtomicBool,
@@ -52,7 +52,7 @@ pub struct Pops {
     clock: Clock,
 }
 
-impl Inbox for Pops {
+impl Inbox for BlockedClients {
     fn put(&self, ticket: Ticket, answer: Answer) -> bool {
         let Served { woken, doubtful } =
             self.with(|table| table.answered(self.clock.now(), ticket, answer));
@@ -74,14 +74,14 @@ impl Inbox for Pops {
     }
 }
 
-impl Pops {
+impl BlockedClients {
     /// Creates an empty table.
-    pub fn new(clock: Clock) -> Pops {
+    pub fn new(clock: Clock) -> BlockedClients {
         let (table, are_there) = (Mutex::default(), AtomicBool::new(false));
         let (sender, news) = bounded(1);
         // If the channel is full, a wake-up is pending already.
         let waker = waker(move || _ = sender.try_send(()));
-        Pops { table, are_there, is_replica: AtomicBool::new(false), news, waker, clock }
+        BlockedClients { table, are_there, is_replica: AtomicBool::new(false), news, waker, clock }
     }
 
     /// Runs `act` on the locked table, and wakes the pop thread if the table has work afterwards.

@@ -40,7 +40,7 @@ impl Said {
 /// The push messages that wait for one client, in order.
 #[derive(Default)]
 pub struct Pushes {
-    waiting: Mutex<Queue>,
+    waiting: Mutex<PushQueue>,
     /// The length of all waiting messages.
     bytes: AtomicUsize,
     /// True if any message waits. Readers skip the lock, because most clients never get a message.
@@ -48,38 +48,38 @@ pub struct Pushes {
 }
 
 #[derive(Default)]
-struct Queue {
+struct PushQueue {
     messages: VecDeque<Arc<Said>>,
     /// The sum of the messages' `first_bytes`.
     message_bytes: usize,
     /// The memory of the slots of `messages`. Each receiver has its own, also for shared messages.
-    places: Option<Box<Held>>,
+    slots: Option<Box<Held>>,
 }
 
-impl Queue {
-    fn place_bytes(&self) -> usize {
+impl PushQueue {
+    fn slot_bytes(&self) -> usize {
         self.messages.capacity().saturating_sub(KEPT_PLACES) * size_of::<Arc<Said>>()
     }
 
     fn push(&mut self, said: &Arc<Said>) {
         self.messages.push_back(Arc::clone(said));
         self.message_bytes += said.first_bytes;
-        if let bytes @ 1.. = self.place_bytes() {
-            self.places.get_or_insert_with(|| Box::new(said.held.hold_more(0))).resize(bytes);
+        if let bytes @ 1.. = self.slot_bytes() {
+            self.slots.get_or_insert_with(|| Box::new(said.held.hold_more(0))).resize(bytes);
         }
     }
 
     fn pop(&mut self) {
         self.message_bytes -= self.messages.pop_front().map_or(0, |said| said.first_bytes);
-        if self.messages.is_empty() && self.places.is_some() {
-            *self = Queue::default();
+        if self.messages.is_empty() && self.slots.is_some() {
+            *self = PushQueue::default();
         }
     }
 }
 
 /// The result of adding a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Added {
+pub enum PushResult {
     /// The queue was empty, so the caller must wake the client's event loop.
     First,
     /// The event loop is awake already, and has not taken all earlier messages yet.
@@ -90,17 +90,17 @@ pub enum Added {
 
 impl Pushes {
     /// Adds a message, unless more than `bytes_max` would wait. A single message may always wait.
-    pub fn add(&self, said: &Arc<Said>, bytes_max: usize) -> Added {
+    pub fn add(&self, said: &Arc<Said>, bytes_max: usize) -> PushResult {
         let mut waiting = self.waiting.lock();
         let bytes = self.bytes.load(Ordering::Relaxed) + said.push.len();
         if bytes > bytes_max && !waiting.messages.is_empty() {
-            return Added::TooMuch;
+            return PushResult::TooMuch;
         }
         waiting.push(said);
         self.bytes.store(bytes, Ordering::Relaxed);
         match self.are_waiting.swap(true, Ordering::Relaxed) {
-            true => Added::BehindOthers,
-            false => Added::First,
+            true => PushResult::BehindOthers,
+            false => PushResult::First,
         }
     }
 
@@ -136,7 +136,7 @@ impl Pushes {
     /// The memory of the waiting messages with one encoding each, shared or not.
     pub fn own_bytes(&self) -> usize {
         let waiting = self.waiting.lock();
-        waiting.message_bytes + waiting.place_bytes() + self.bytes()
+        waiting.message_bytes + waiting.slot_bytes() + self.bytes()
     }
 
     /// The length of all waiting messages.
@@ -162,9 +162,15 @@ mod tests {
         let (one, other) = (Pushes::default(), Pushes::default());
         let (first, second) = (said(&memory, &"1".repeat(92)), said(&memory, &"2".repeat(92)));
         let each = size_of::<Said>() + 92;
-        assert_eq!((one.add(&first, 150), one.add(&second, 150)), (Added::First, Added::TooMuch));
-        assert_eq!(one.add(&second, 200), Added::BehindOthers);
-        assert_eq!((other.add(&first, 0), other.add(&second, 0)), (Added::First, Added::TooMuch));
+        assert_eq!(
+            (one.add(&first, 150), one.add(&second, 150)),
+            (PushResult::First, PushResult::TooMuch)
+        );
+        assert_eq!(one.add(&second, 200), PushResult::BehindOthers);
+        assert_eq!(
+            (other.add(&first, 0), other.add(&second, 0)),
+            (PushResult::First, PushResult::TooMuch)
+        );
         assert_eq!((memory.bytes(), one.bytes(), other.bytes()), (2 * each, 200, 100));
         let mut seen = 0;
         one.take(|_| std::mem::replace(&mut seen, 1) == 0);
@@ -173,6 +179,6 @@ mod tests {
         assert!(!one.are_waiting());
         drop((first, second));
         assert_eq!(memory.bytes(), each, "the other client still has one");
-        assert_eq!(one.add(&said(&memory, "3"), 10), Added::First);
+        assert_eq!(one.add(&said(&memory, "3"), 10), PushResult::First);
     }
 }

@@ -54,7 +54,7 @@ const TURN_MAX: Duration = Duration::from_secs(10);
 /// The clients that have a turn or wait for one.
 pub(super) struct ReadTurns<C> {
     /// The lanes of short requests, of long requests, and of requests that have outgrown a turn.
-    lanes: [Lane<C>; 3],
+    lanes: [TurnQueue<C>; 3],
     latest: u64,
 }
 
@@ -67,14 +67,14 @@ pub(super) struct TurnTicket {
     arrived_len: usize,
 }
 
-struct Lane<C> {
-    waiting: BTreeMap<u64, Request<C>>,
-    running: BTreeMap<u64, Turn<C>>,
+struct TurnQueue<C> {
+    waiting: BTreeMap<u64, QueuedUpload<C>>,
+    running: BTreeMap<u64, ReadTurn<C>>,
     /// The sum of the bytes of the requests in `running`.
     running_bytes: usize,
 }
 
-struct Request<C> {
+struct QueuedUpload<C> {
     client: C,
     /// The request's share of the lane.
     bytes: usize,
@@ -82,8 +82,8 @@ struct Request<C> {
     arrived_bytes: usize,
 }
 
-struct Turn<C> {
-    request: Request<C>,
+struct ReadTurn<C> {
+    request: QueuedUpload<C>,
     /// The time at which the turn began, or at which its request last doubled.
     since: Instant,
     /// False until the front end has noticed the turn. That delay is not the client's fault.
@@ -107,7 +107,7 @@ impl TurnTicket {
     }
 }
 
-impl<C> Lane<C> {
+impl<C> TurnQueue<C> {
     fn remove(&mut self, number: u64) {
         self.waiting.remove(&number);
         if let Some(turn) = self.running.remove(&number) {
@@ -125,7 +125,8 @@ impl<C> Lane<C> {
             let (number, request) = first.remove_entry();
             self.running_bytes += request.bytes;
             begun(number, &request.client);
-            self.running.insert(number, Turn { request, since: now, is_used: false, received: 0 });
+            self.running
+                .insert(number, ReadTurn { request, since: now, is_used: false, received: 0 });
         }
     }
 }
@@ -133,7 +134,7 @@ impl<C> Lane<C> {
 impl<C: Clone> ReadTurns<C> {
     pub fn new() -> ReadTurns<C> {
         let lane =
-            |()| Lane { waiting: BTreeMap::new(), running: BTreeMap::new(), running_bytes: 0 };
+            |()| TurnQueue { waiting: BTreeMap::new(), running: BTreeMap::new(), running_bytes: 0 };
         ReadTurns { lanes: [(); 3].map(lane), latest: 0 }
     }
 
@@ -181,7 +182,7 @@ impl<C: Clone> ReadTurns<C> {
         let short_max = memory_max / SHORT_PARTS;
         let bytes = (upload.len + READ_BYTES).min(memory_max / LANE_PARTS / TURNS_MIN);
         let [short, long, outgrown] = &mut self.lanes;
-        if let Some(Turn { request, .. }) = outgrown.running.get_mut(&number) {
+        if let Some(ReadTurn { request, .. }) = outgrown.running.get_mut(&number) {
             outgrown.running_bytes += bytes.saturating_sub(request.bytes);
             request.bytes = request.bytes.max(bytes);
             return;
@@ -194,7 +195,7 @@ impl<C: Clone> ReadTurns<C> {
             None => (long, bytes),
         };
         let arrived_bytes = upload.arrived_len.min(bytes);
-        lane.waiting.insert(number, Request { client: client.clone(), bytes, arrived_bytes });
+        lane.waiting.insert(number, QueuedUpload { client: client.clone(), bytes, arrived_bytes });
     }
 
     /// Lets a request double its received part, if it has a turn that is large enough.
@@ -226,7 +227,7 @@ impl<C: Clone> ReadTurns<C> {
         received: impl Fn(&C) -> Option<u64>,
     ) {
         let patience = if is_near_eviction { PATIENCE_MAX } else { PATIENCE_MIN };
-        let goes_on = |turn: &mut Turn<C>| {
+        let goes_on = |turn: &mut ReadTurn<C>| {
             let Some(received) = received(&turn.request.client).filter(|_| turn.is_used) else {
                 return now < turn.since + TURN_MAX;
             };
@@ -239,10 +240,11 @@ impl<C: Clone> ReadTurns<C> {
         for lane in [short, long] {
             // A request that waits in the third lane keeps its turn: the node holds it up, not the
             // client, and the turn covers the bytes that have arrived.
-            lane.running.retain(|number, it| outgrown.waiting.contains_key(number) || goes_on(it));
+            lane.running
+                .retain(|number, turn| outgrown.waiting.contains_key(number) || goes_on(turn));
         }
         outgrown.running.retain(|_, turn| goes_on(turn));
-        for Lane { running, running_bytes, .. } in &mut self.lanes {
+        for TurnQueue { running, running_bytes, .. } in &mut self.lanes {
             *running_bytes = running.values().map(|turn| turn.request.bytes).sum();
         }
     }
@@ -267,8 +269,8 @@ impl<C: Clone> ReadTurns<C> {
     pub fn uploads(&self) -> impl Iterator<Item = (&C, usize)> {
         let waiting = self.lanes.iter().flat_map(|lane| lane.waiting.values());
         let running = self.lanes.iter().flat_map(|lane| lane.running.values());
-        let lens = (waiting.map(|it| (&it.client, it.arrived_bytes)))
-            .chain(running.map(|it| (&it.request.client, it.request.bytes)));
+        let lens = (waiting.map(|request| (&request.client, request.arrived_bytes)))
+            .chain(running.map(|turn| (&turn.request.client, turn.request.bytes)));
         // A buffer doubles, and a transaction keeps a copy of its first requests.
         lens.map(|(client, len)| (client, 2 * len + READ_BYTES))
     }
@@ -287,7 +289,7 @@ mod tests {
 
     /// A client with one request.
     #[derive(Clone, Copy, Debug)]
-    struct Writer {
+    struct Uploader {
         len: usize,
         begins_ms: usize,
         /// After this many bytes the client sends only one byte in ten milliseconds.
@@ -296,7 +298,11 @@ mod tests {
 
     /// Runs writers that share a link, in steps of a millisecond. Returns the peak of their
     /// buffers, and for each complete request the milliseconds that it has taken.
-    fn simulate(writers: &[Writer], link_len: usize, end_ms: usize) -> (usize, Vec<Option<usize>>) {
+    fn simulate(
+        writers: &[Uploader],
+        link_len: usize,
+        end_ms: usize,
+    ) -> (usize, Vec<Option<usize>>) {
         let (mut turns, start, count) = (ReadTurns::new(), Instant::now(), writers.len());
         let mut tickets = Vec::from_iter((0..count).map(|_| None));
         let (mut sent, mut arrived) = (vec![0; count], vec![0; count]);
@@ -355,7 +361,7 @@ mod tests {
     fn writers_on_one_link_are_all_served_within_the_limit() {
         // From 100 Mbit/s to 1 Gbit/s.
         for (len, link_len) in [(200_000, 12_000), (260_000, 30_000), (200_000, 120_000)] {
-            let writers = [Writer { len, begins_ms: 0, stalls_at: len }; 200];
+            let writers = [Uploader { len, begins_ms: 0, stalls_at: len }; 200];
             let (peak, taken_ms) = simulate(&writers, link_len, 200 * len / link_len + 1_000);
             assert!(peak < MAX / 4 * 3, "{peak} bytes on a link of {link_len}");
             assert!(taken_ms.iter().all(Option::is_some));
@@ -366,8 +372,8 @@ mod tests {
     fn a_writer_does_not_wait_for_clients_that_trickle() {
         for (count, stalls_at, begins_ms) in [(200, 60_000, 500), (400, 60_000, 15_000)] {
             let len = 200_000;
-            let mut writers = vec![Writer { len, begins_ms: 0, stalls_at }; count];
-            writers.push(Writer { len, begins_ms, stalls_at: len });
+            let mut writers = vec![Uploader { len, begins_ms: 0, stalls_at }; count];
+            writers.push(Uploader { len, begins_ms, stalls_at: len });
             let (_, taken_ms) = simulate(&writers, 1 << 20, begins_ms + 100);
             assert!(taken_ms[count].is_some(), "beside {count} clients");
         }
@@ -447,7 +453,8 @@ mod tests {
             }
             assert!(has_progress, "{} requests wait for each other", open.len());
             assert!(open.iter().map(|(.., len)| len).sum::<usize>() < MAX / 2);
-            open.extract_if(.., |(.., len)| *len >= LEN).for_each(|(_, it, _)| turns.leave(it));
+            open.extract_if(.., |(.., len)| *len >= LEN)
+                .for_each(|(_, ticket, _)| turns.leave(ticket));
         }
     }
 }

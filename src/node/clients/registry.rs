@@ -29,7 +29,7 @@ use super::counted::Counted;
 use super::mailbox::LoopMailbox;
 use super::memory::ClientMemory;
 use super::pause::Pause;
-use super::pushes::{Added, Pushes, Said};
+use super::pushes::{PushResult, Pushes, Said};
 use super::read_turns::ReadTurns;
 use super::traffic::{NetBytes, Traffic};
 
@@ -54,7 +54,7 @@ pub struct Clients {
     /// The number of threads that serve HTTP.
     web_threads: Arc<AtomicUsize>,
     next_id: AtomicU64,
-    table: Mutex<Table>,
+    table: Mutex<ClientTable>,
     /// The number of clients accepted since the start.
     pub accepted: AtomicU64,
     /// The number of clients refused since the start because there were too many.
@@ -76,7 +76,7 @@ pub struct Clients {
 }
 
 #[derive(Default)]
-struct Table {
+struct ClientTable {
     clients: BTreeMap<u64, Arc<ConnectedClient>>,
     /// The bytes of the clients that have left.
     left: NetBytes,
@@ -84,7 +84,7 @@ struct Table {
     at_reset: NetBytes,
 }
 
-impl Table {
+impl ClientTable {
     /// The bytes of all clients since the start.
     fn net_bytes(&self) -> NetBytes {
         let mut sum = self.left;
@@ -94,13 +94,13 @@ impl Table {
 }
 
 /// The state that a client has last published for other threads.
-struct Latest {
+struct PublishedProfile {
     /// The time of the client's latest command.
     at: Instant,
     profile: Profile,
 }
 
-impl Latest {
+impl PublishedProfile {
     fn set(&mut self, at: Instant, profile: &Profile) {
         self.at = at;
         // This runs for every pipeline, so copy the names only if they have changed.
@@ -173,7 +173,7 @@ pub struct ConnectedClient {
     pub address: SocketAddr,
     /// The time at which the client connected.
     pub since: Instant,
-    latest: Mutex<Latest>,
+    latest: Mutex<PublishedProfile>,
     /// The bytes that the client has sent and received.
     pub traffic: Traffic,
     /// The memory of the client's requests and replies, shared values included, in bytes.
@@ -187,7 +187,7 @@ pub struct ConnectedClient {
     thread: OnceLock<(Thread, Weak<TcpStream>)>,
     /// The event loop that serves the client, and its key there. A client may move from a thread to
     /// a loop.
-    place: OnceLock<(Arc<LoopMailbox>, usize)>,
+    event_loop: OnceLock<(Arc<LoopMailbox>, usize)>,
     /// The waker of the client's task, if a front end outside of this crate serves the client.
     task: OnceLock<Waker>,
     /// Messages that wait for the client.
@@ -278,7 +278,7 @@ impl ConnectedClient {
 
     /// Wakes the connection to check whether the event that it waits for has come. Never blocks.
     pub fn wake(&self) {
-        match (self.place.get(), self.thread.get()) {
+        match (self.event_loop.get(), self.thread.get()) {
             (Some((mailbox, key)), _) => mailbox.post(|mail| mail.told.push((*key, self.id))),
             (None, Some((thread, _))) => thread.unpark(),
             (None, None) => {
@@ -294,7 +294,7 @@ impl ConnectedClient {
     pub fn wake_all(clients: impl Iterator<Item = Arc<ConnectedClient>>) {
         let mut asleep = Vec::new();
         for client in clients {
-            let Some((mailbox, key)) = client.place.get() else {
+            let Some((mailbox, key)) = client.event_loop.get() else {
                 client.wake();
                 continue;
             };
@@ -307,13 +307,13 @@ impl ConnectedClient {
 
     /// True if an event loop serves the client.
     pub fn is_on_loop(&self) -> bool {
-        self.place.get().is_some()
+        self.event_loop.get().is_some()
     }
 
     /// Sets the event loop that serves the client from here on, and the client's key in that loop.
     pub fn set_place(&self, mailbox: &Arc<LoopMailbox>, key: usize) {
         // A client never leaves its loop, so this is called once.
-        let _ = self.place.set((Arc::clone(mailbox), key));
+        let _ = self.event_loop.set((Arc::clone(mailbox), key));
         // A thread that adds a message now either finds the loop, or has added it before this line.
         self.pushes.synchronize();
     }
@@ -322,17 +322,17 @@ impl ConnectedClient {
     /// closes the client instead and returns false.
     pub fn tell(&self, said: &Arc<Said>, bytes_max: usize) -> bool {
         match self.pushes.add(said, bytes_max) {
-            Added::First => {
+            PushResult::First => {
                 // Without a loop, the client is about to move to one, see `set_place`.
-                if let Some((mailbox, key)) = self.place.get() {
+                if let Some((mailbox, key)) = self.event_loop.get() {
                     mailbox.post(|mail| mail.told.push((*key, self.id)));
                 }
             }
-            Added::TooMuch if !self.is_evicted() => {
+            PushResult::TooMuch if !self.is_evicted() => {
                 self.evict();
                 return false;
             }
-            Added::BehindOthers | Added::TooMuch => {}
+            PushResult::BehindOthers | PushResult::TooMuch => {}
         }
         true
     }
@@ -380,7 +380,7 @@ impl ConnectedClient {
     /// Makes the front end close the client, without further replies.
     pub fn evict(&self) {
         self.is_evicted.store(true, Ordering::Relaxed);
-        match (self.place.get(), self.thread.get()) {
+        match (self.event_loop.get(), self.thread.get()) {
             (Some((mailbox, key)), _) => mailbox.post(|mail| mail.evicted.push((*key, self.id))),
             (None, Some((thread, socket))) => {
                 // This interrupts a read, a write or a wait of the client's thread.
@@ -515,7 +515,7 @@ impl Clients {
         self.accepted.fetch_add(1, Ordering::Relaxed);
         let id = self.next_id.fetch_add(1, Ordering::Relaxed) + 1;
         let since = Instant::now();
-        let latest = Mutex::new(Latest { at: since, profile: Profile::default() });
+        let latest = Mutex::new(PublishedProfile { at: since, profile: Profile::default() });
         let client = Arc::new(ConnectedClient {
             id,
             address,
@@ -526,7 +526,7 @@ impl Clients {
             table_bytes: AtomicUsize::new(0),
             is_evicted: AtomicBool::new(false),
             thread: OnceLock::new(),
-            place: OnceLock::new(),
+            event_loop: OnceLock::new(),
             task: OnceLock::new(),
             pushes: Pushes::default(),
             closes_itself: AtomicBool::new(false),

@@ -30,7 +30,7 @@ pub const TOO_MANY_CLIENTS: &[u8] = b"-ERR max number of clients reached\r\n";
 
 /// The unauthenticated connections of a node.
 pub struct Strangers {
-    table: Arc<Mutex<Table>>,
+    table: Arc<Mutex<PendingLogins>>,
     max: usize,
     /// True if clients may use the node as a sentinel without AUTH.
     has_open_discovery: bool,
@@ -39,14 +39,14 @@ pub struct Strangers {
 }
 
 #[derive(Default)]
-struct Table {
+struct PendingLogins {
     next: u64,
     /// The connections by number, which is the order of their registration.
-    present: BTreeMap<u64, Present>,
+    present: BTreeMap<u64, PendingLogin>,
 }
 
 /// An unauthenticated connection in the table.
-struct Present {
+struct PendingLogin {
     address: IpAddr,
     until: Instant,
     place: Place,
@@ -67,7 +67,7 @@ pub enum Place {
 
 /// Keeps a connection registered as unauthenticated for as long as this value lives.
 pub struct Stranger {
-    table: Arc<Mutex<Table>>,
+    table: Arc<Mutex<PendingLogins>>,
     pub number: u64,
 }
 
@@ -123,7 +123,7 @@ impl Strangers {
         }
         let number = table.next;
         table.next += 1;
-        let present = Present { address, until: now + LOGIN_TIMEOUT, place, is_client: false };
+        let present = PendingLogin { address, until: now + LOGIN_TIMEOUT, place, is_client: false };
         table.present.insert(number, present);
         drop(table);
         too_many
@@ -154,9 +154,9 @@ impl Strangers {
     pub fn close_overdue(&self, now: Instant) -> Vec<IpAddr> {
         let mut table = self.table.lock();
         // A client that has moved to a loop has a new number, but its old time limit.
-        let overdue: Vec<_> = table.present.extract_if(.., |_, it| it.until <= now).collect();
+        let overdue: Vec<_> = table.present.extract_if(.., |_, entry| entry.until <= now).collect();
         drop(table);
-        let close = |(number, present): (u64, Present)| {
+        let close = |(number, present): (u64, PendingLogin)| {
             let address = Some(present.address).filter(|_| !self.may_discover(&present));
             self.close(number, present, TOO_LATE);
             address
@@ -164,11 +164,11 @@ impl Strangers {
         overdue.into_iter().filter_map(close).collect()
     }
 
-    fn may_discover(&self, present: &Present) -> bool {
+    fn may_discover(&self, present: &PendingLogin) -> bool {
         self.has_open_discovery && present.is_client
     }
 
-    fn close(&self, number: u64, present: Present, reason: &'static [u8]) {
+    fn close(&self, number: u64, present: PendingLogin, reason: &'static [u8]) {
         self.closed.fetch_add(1, Ordering::Relaxed);
         let reason = if self.may_discover(&present) { &[] } else { reason };
         match present.place {

@@ -34,9 +34,9 @@ use super::registry::ConnectedClient;
 pub struct Waits {
     /// Clients that wait for applied entries or other progress. With one list for both events, an
     /// applied entry costs only one load.
-    changes: Bell,
+    changes: WaitList,
     /// Clients that wait for a permit.
-    permits: Bell,
+    permits: WaitList,
     /// The number of permits that are in use.
     in_use: Mutex<usize>,
     /// Clients that wait in WAIT for other nodes to hold their writes.
@@ -47,13 +47,13 @@ pub struct Waits {
 
 /// Clients that wait for the same event.
 #[derive(Default)]
-struct Bell {
+struct WaitList {
     clients: Mutex<BTreeMap<u64, Arc<ConnectedClient>>>,
     /// True if `clients` is not empty.
     is_awaited: AtomicBool,
 }
 
-impl Bell {
+impl WaitList {
     fn add(&self, client: &Arc<ConnectedClient>) {
         let mut clients = self.clients.lock();
         clients.insert(client.id, Arc::clone(client));

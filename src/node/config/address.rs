@@ -151,10 +151,10 @@ pub(super) fn endpoints(
 ) -> Result<Endpoints, String> {
     let lists = [("internal", internal), ("external", external)];
     lists.into_iter().try_fold(Endpoints::default(), |endpoints, (side, listed)| {
-        let listed = listed.iter().flat_map(|list| &list.0).map(|it| Endpoint {
-            node: it.id,
-            host: it.bare_host().into(),
-            port: it.port,
+        let listed = listed.iter().flat_map(|list| &list.0).map(|peer| Endpoint {
+            node: peer.id,
+            host: peer.bare_host().into(),
+            port: peer.port,
         });
         let endpoints = endpoints.with(id, side == "external", listed);
         endpoints.map_err(|text| format!("--advertise-{side}: {text}"))

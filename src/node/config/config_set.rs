@@ -4,7 +4,7 @@
 
 use nodesync_protocol::{Parameters, parse_bytes};
 
-use super::directives::{Rule, names, rule};
+use super::directives::{DirectiveRule, names, rule};
 
 /// CONFIG GET shows these values whatever is set, because they say how a node keeps its data.
 pub const DURABILITY: [(&str, &str); 2] = [("appendfsync", "always"), ("appendonly", "yes")];
@@ -18,26 +18,28 @@ pub fn parse_directive(name: &str, value: &str) -> Option<Result<(&'static str, 
     // Leave out the fixed parameters: `replicaof no one` must not seem to have ended a link.
     let name = names().find(|known| *known == name && Parameters::fixed(name).is_none())?;
     Some(match rule(name)? {
-        Rule::Flag(flag) => Ok((flag, value.into())),
-        Rule::Size(flag) => match parse_bytes(value) {
+        DirectiveRule::Flag(flag) => Ok((flag, value.into())),
+        DirectiveRule::Size(flag) => match parse_bytes(value) {
             Some(bytes) => Ok((flag, bytes.to_string())),
             None => Err("argument must be a memory value".into()),
         },
-        Rule::Unnecessary(_) => without_effect(name, value),
-        Rule::Special(_) if is_priority(name) => without_effect(name, value),
-        Rule::Only(allowed, _) if allowed.split('|').any(|it| it.eq_ignore_ascii_case(value)) => {
+        DirectiveRule::Unnecessary(_) => without_effect(name, value),
+        DirectiveRule::Special(_) if is_priority(name) => without_effect(name, value),
+        DirectiveRule::Only(allowed, _)
+            if allowed.split('|').any(|choice| choice.eq_ignore_ascii_case(value)) =>
+        {
             Ok((name, value.into()))
         }
-        Rule::Only(_, advice) | Rule::Refused(advice) => Err(advice.into()),
+        DirectiveRule::Only(_, advice) | DirectiveRule::Refused(advice) => Err(advice.into()),
         // These directives have an effect, but only at the start.
-        Rule::Special(_) | Rule::Path => Err(Parameters::IMMUTABLE.into()),
+        DirectiveRule::Special(_) | DirectiveRule::Path => Err(Parameters::IMMUTABLE.into()),
     })
 }
 
 /// The warning for an accepted change that has no effect, although an operator may rely on it.
 pub fn directive_warning(name: &str, value: &str) -> Option<String> {
     match rule(name)? {
-        Rule::Special(how) if is_priority(name) && value != "100" => {
+        DirectiveRule::Special(how) if is_priority(name) && value != "100" => {
             Some(format!("CONFIG SET {name} has no effect: unlike in Redis, {how}"))
         }
         _ => None,

@@ -65,7 +65,9 @@ impl ConnectionArgs {
         let mut urls: Vec<Url> =
             self.node.iter().chain(positional).flat_map(|list| list.0.clone()).collect();
         let is_typed = !urls.is_empty();
-        if !is_typed && let Some(text) = std::env::var_os(VARIABLE).filter(|it| !it.is_empty()) {
+        if !is_typed
+            && let Some(text) = std::env::var_os(VARIABLE).filter(|value| !value.is_empty())
+        {
             let list = text.to_string_lossy().parse::<NodeList>();
             urls = list.map_err(|error| format!("{VARIABLE}: {error}"))?.0;
         }

@@ -5,14 +5,14 @@
 //!
 //! A directive that a node has as a flag, with the same name and meaning, needs no row. Neither
 //! does a directive that the tables of CONFIG SET have. A directive that can restrict access or
-//! load data must never be [`Rule::Unnecessary`]. `tests/processes/redis_conf` asks the real
-//! servers for their directives.
+//! load data must never be [`DirectiveRule::Unnecessary`]. `tests/processes/redis_conf` asks the
+//! real servers for their directives.
 
 use nodesync_protocol::Parameters;
 
 /// The treatment of a directive.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Rule {
+pub enum DirectiveRule {
     /// The directive sets this flag.
     Flag(&'static str),
     /// The directive sets this flag to a size in Redis's units.
@@ -30,13 +30,13 @@ pub enum Rule {
     Refused(&'static str),
 }
 
-use Rule::{Flag, Only, Path, Refused, Size, Special, Unnecessary};
+use DirectiveRule::{Flag, Only, Path, Refused, Size, Special, Unnecessary};
 
 const TUNING: &str = "a node has its own data structures, threads and diagnostics";
 
 /// Each rule with the names of its directives.
 #[rustfmt::skip]
-static RULES: &[(Rule, &str)] = &[
+static RULES: &[(DirectiveRule, &str)] = &[
     (Flag("io-loops"), "io-threads"),
     (Flag("masterauth"), "primaryauth"),
     (Flag("masteruser"), "primaryuser"),
@@ -163,7 +163,7 @@ pub fn names<'a>() -> impl Iterator<Item = &'a str> {
 }
 
 /// The rule for the directive with this name in lower case.
-pub fn rule(name: &str) -> Option<Rule> {
+pub fn rule(name: &str) -> Option<DirectiveRule> {
     let row = RULES.iter().find(|(_, names)| names.split(' ').any(|known| known == name));
     row.map(|(rule, _)| *rule)
         .or_else(|| Parameters::alias(name).map(Flag))
@@ -171,7 +171,7 @@ pub fn rule(name: &str) -> Option<Rule> {
         .or_else(|| Parameters::fixed(name).map(|value| Only(value, "this value is fixed")))
 }
 
-impl Rule {
+impl DirectiveRule {
     /// What to write in TOML or in a variable, which take no directives of Redis.
     pub fn advice(self) -> Option<String> {
         match self {

@@ -26,7 +26,9 @@ impl Args for Explicit {
 impl FromArgMatches for Explicit {
     fn from_arg_matches(matches: &ArgMatches) -> Result<Explicit, Error> {
         let source = matches.value_source("election_timeout");
-        Ok(Explicit { election_timeout: source.is_some_and(|it| it != ValueSource::DefaultValue) })
+        Ok(Explicit {
+            election_timeout: source.is_some_and(|origin| origin != ValueSource::DefaultValue),
+        })
     }
 
     fn update_from_arg_matches(&mut self, matches: &ArgMatches) -> Result<(), Error> {

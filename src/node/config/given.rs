@@ -8,7 +8,7 @@ use std::path::PathBuf;
 
 /// The value that the operator has given a setting.
 #[derive(Clone)]
-pub(crate) struct Given {
+pub(crate) struct GivenValue {
     /// The value as it is written.
     pub text: String,
     /// The value as CONFIG GET would show it: sizes in bytes, and times in the setting's unit.
@@ -34,7 +34,7 @@ pub struct SeenFiles {
 /// All settings that do not have their defaults. A program that embeds a node has none.
 #[derive(Clone, Default)]
 pub struct GivenSettings {
-    pub(crate) values: BTreeMap<String, Given>,
+    pub(crate) values: BTreeMap<String, GivenValue>,
     /// The files of the start. Their `configuration` includes the TOML file.
     pub(crate) files: SeenFiles,
     /// The command line, without the program's name.

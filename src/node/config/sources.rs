@@ -9,7 +9,7 @@ use clap::{Arg, ArgMatches, Command, CommandFactory};
 
 use super::environment::without_empty_variables;
 use super::file::{Completed, name, settings};
-use super::given::{Given, GivenSettings};
+use super::given::{GivenSettings, GivenValue};
 use super::place;
 use super::redis::{DEFAULT_ORIGIN, complete_redis};
 use super::table::NodeArgs;
@@ -47,7 +47,7 @@ impl GivenSettings {
     }
 }
 
-fn given(arg: &Arg, matches: &ArgMatches, completed: &Completed) -> Option<Given> {
+fn given(arg: &Arg, matches: &ArgMatches, completed: &Completed) -> Option<GivenValue> {
     let (source, texts) = place::values(matches, arg)?;
     let line = completed.origins.get(name(arg)).cloned();
     if source == ValueSource::DefaultValue || line.as_deref() == Some(DEFAULT_ORIGIN) {
@@ -56,7 +56,7 @@ fn given(arg: &Arg, matches: &ArgMatches, completed: &Completed) -> Option<Given
     let toml = completed.file.as_ref().filter(|_| completed.from_file.contains(name(arg)));
     let text = texts.join(" ");
     let parsed = canonical(matches, arg.get_id().as_str()).filter(|_| texts.len() == 1);
-    Some(Given {
+    Some(GivenValue {
         canonical: parsed.unwrap_or_else(|| text.clone()),
         text,
         file: line.or(toml.map(|file| file.display().to_string())),

@@ -87,7 +87,7 @@ pub struct NodeArgs {
     #[arg(value_name = "IP,…", help_heading = heading::NETWORK)]
     bind_also: Vec<BindAddress>
         // Each address takes a thread. Redis has the same limit.
-        where |it| it.len() < 16 => "is too long: a node listens on at most 16 addresses";
+        where |ips| ips.len() < 16 => "is too long: a node listens on at most 16 addresses";
 
     /// The Unix socket
     #[command(flatten)]
@@ -193,7 +193,7 @@ pub struct NodeArgs {
     #[arg(long, env = "NODESYNC_MAXCLIENTS", default_value = setting::MAXCLIENTS.default_text())]
     #[arg(value_name = "N", help_heading = heading::LIMITS)]
     maxclients: usize => maxclients: usize as Plain
-        where |it| *it > 0 => "must not be 0";
+        where |count| *count > 0 => "must not be 0";
 
     /// For tests only: any client may cut the nodes' links
     #[arg(long, env = "NODESYNC_LAB", default_value = "no")]
@@ -229,7 +229,7 @@ pub struct NodeArgs {
     #[arg(long, env = "NODESYNC_REQUEST_TIMEOUT", value_name = "MS", default_value_t = 10_000)]
     #[arg(value_parser = millis, help_heading = heading::TIMEOUTS)]
     request_timeout: u64 => request_timeout: Duration as Millis
-        where |it| *it > 0 => "must not be 0";
+        where |ms| *ms > 0 => "must not be 0";
 
     /// Disk stall after which a leader steps down
     #[arg(long, env = "NODESYNC_DISK_TIMEOUT", value_name = "MS", default_value_t = 1_000)]
@@ -261,26 +261,26 @@ pub struct NodeArgs {
     #[arg(long, env = "NODESYNC_SEGMENT_SIZE", value_name = "BYTES", default_value = "16mb")]
     #[arg(help_heading = heading::STORAGE)]
     segment_size: ByteSize => segment_bytes: usize as Bytes
-        where |it| (64 << 10..=1 << 30).contains(&it.0) => "must lie between 64kb and 1gb";
+        where |size| (64 << 10..=1 << 30).contains(&size.0) => "must lie between 64kb and 1gb";
 
     /// Number of databases, 1 to 256
     #[arg(long, env = "NODESYNC_DATABASES", value_name = "N", default_value_t = 16)]
     #[arg(help_heading = heading::CLIENTS)]
     databases: usize => databases: usize as Plain, Uniform
-        where |it| (1..=Database::COUNT_MAX).contains(it) => "must lie between 1 and 256";
+        where |count| (1..=Database::COUNT_MAX).contains(count) => "must lie between 1 and 256";
 
     /// Maximum size of a key
     #[arg(long, env = "NODESYNC_MAX_KEY_SIZE", value_name = "BYTES", default_value = "64kb")]
     #[arg(help_heading = heading::LIMITS)]
     max_key_size: ByteSize => key_bytes_max: usize as Bytes, Uniform
-        where |it| (1..=64 << 10).contains(&it.0) => "is at most 64kb, and must not be 0";
+        where |size| (1..=64 << 10).contains(&size.0) => "is at most 64kb, and must not be 0";
 
     /// Maximum size of a value
     #[arg(long, env = "NODESYNC_MAX_VALUE_SIZE", value_name = "BYTES", default_value = "16mb")]
     #[arg(help_heading = heading::LIMITS)]
     max_value_size: ByteSize => value_bytes_max: usize as Bytes, Uniform
         // INCR writes a value of up to 20 bytes, which must always fit.
-        where |it| (20..=512 << 20).contains(&it.0)
+        where |size| (20..=512 << 20).contains(&size.0)
         => "is at least 20, and at most 512mb (proto-max-bulk-len)";
 
     /// Maximum size of writes that wait for a quorum
@@ -320,7 +320,7 @@ pub struct NodeArgs {
     #[arg(long, env = "NODESYNC_MAX_CLOCK_OFFSET", value_name = "MS", default_value_t = 500)]
     #[arg(value_parser = millis, help_heading = heading::EVENTUAL)]
     max_clock_offset: u64 => clock_offset_max: Duration as Millis
-        where |it| *it > 0 => "must not be 0";
+        where |ms| *ms > 0 => "must not be 0";
 
     /// How far a write's timestamp may be ahead of both the clock and the log
     #[arg(long, env = "NODESYNC_MAX_VERSION_LEAD", value_name = "S", default_value_t = 86_400)]
@@ -331,7 +331,7 @@ pub struct NodeArgs {
     #[arg(long, env = "NODESYNC_MAX_BACKLOG", value_name = "BYTES", default_value = "64mb")]
     #[arg(help_heading = heading::EVENTUAL)]
     max_backlog: ByteSize => backlog_bytes_max: usize as Bytes
-        where |it| it.0 <= 1 << 30 => "is at most 1gb";
+        where |size| size.0 <= 1 << 30 => "is at most 1gb";
 
     /// Memory for the change feed of CHANGES; 0 disables it
     #[arg(long, env = "NODESYNC_FEED_MEMORY", value_name = "BYTES")]
@@ -342,7 +342,7 @@ pub struct NodeArgs {
     #[arg(long, env = "NODESYNC_TOMBSTONE_HORIZON", value_name = "S", default_value_t = 86_400)]
     #[arg(value_parser = seconds, help_heading = heading::EVENTUAL)]
     tombstone_horizon: u64 => tombstone_horizon: Duration as Seconds
-        where |it| *it > 0 => "must not be 0";
+        where |seconds| *seconds > 0 => "must not be 0";
 
     /// Interval of scheduled backups, such as 30m, 1h or 1d
     #[arg(long, env = "NODESYNC_BACKUP_EVERY", value_name = "TIME", requires = "backup_dir")]
@@ -372,7 +372,7 @@ pub struct NodeArgs {
     #[arg(long, env = "NODESYNC_IO_LOOPS", value_name = "N", default_value_t = 0)]
     #[arg(help_heading = heading::CLIENTS)]
     io_loops: usize => io_loops: usize as Plain
-        where |it| *it <= 64 => "is at most 64 (io-threads)";
+        where |count| *count <= 64 => "is at most 64 (io-threads)";
 
     /// The other settings of CONFIG SET
     #[command(flatten)]
@@ -443,7 +443,7 @@ pub struct FurtherArgs {
     /// The cluster's public keys of age for archive and backups, or `none`
     #[arg(long, env = "NODESYNC_ENCRYPT_TO", value_name = "KEYS", help_heading = heading::STORAGE)]
     encrypt_to: Option<String> => encrypt_to: Option<String> as Optional, Cluster
-        where |keys| keys.iter().all(|it| it.parse::<Recipients>().is_ok())
+        where |keys| keys.iter().all(|key| key.parse::<Recipients>().is_ok())
             => "needs public keys of one kind (`age1…`), and a build with the feature `encryption`";
 
     /// Preload an AOF whose end is cut off

@@ -1,4 +1,6 @@
-//! The units of the rows in `table.rs`.
+//! The units of the settings in `table.rs`. A setting has three forms: the flag that clap parses,
+//! the value in `Config`, and the text of CONFIG GET. A unit, such as `Millis` or `Bytes`, converts
+//! between them.
 
 use std::ffi::OsString;
 use std::fmt::Display;
@@ -9,7 +11,7 @@ use nodesync_base::types::{Consistency, EvictionPolicies, Level, PolicyChange};
 
 use super::values::{ByteSize, ConsistencyArg, Io, Switch};
 
-/// Converts a flag into the value of a setting, and that into its text for CONFIG GET.
+/// Converts a parsed flag into the value of a setting, and that value into its text for CONFIG GET.
 pub trait Unit<Flag, Value> {
     fn value(flag: &Flag) -> Value;
     fn text(value: &Value) -> String;
@@ -37,29 +39,33 @@ macro_rules! units {
 units! {
     Plain { impl<T> (T => T) T::clone, T::to_string; }
     Optional { impl<T> (Option<T> => Option<T>) Option::clone, or_empty; }
-    YesNo { (Switch => bool) |it| *it == Switch::Yes, |it| if *it { "yes" } else { "no" }.into(); }
-    Millis { (u64 => Duration) |it| Duration::from_millis(*it), |it| it.as_millis().to_string(); }
-    Seconds { (u64 => Duration) |it| Duration::from_secs(*it), |it| it.as_secs().to_string(); }
+    YesNo { (Switch => bool) |on| *on == Switch::Yes, |on| if *on { "yes" } else { "no" }.into(); }
+    Millis {
+        (u64 => Duration) |ms| Duration::from_millis(*ms), |time| time.as_millis().to_string();
+    }
+    Seconds {
+        (u64 => Duration) |secs| Duration::from_secs(*secs), |time| time.as_secs().to_string();
+    }
     Bytes {
-        (ByteSize => usize) |it| it.0, usize::to_string;
-        (ByteSize => u64) |it| it.0 as u64, u64::to_string;
-        (Option<ByteSize> => Option<usize>) |it| it.map(|bytes| bytes.0), or_empty;
+        (ByteSize => usize) |size| size.0, usize::to_string;
+        (ByteSize => u64) |size| size.0 as u64, u64::to_string;
+        (Option<ByteSize> => Option<usize>) |size| size.map(|bytes| bytes.0), or_empty;
     }
     File {
         (Option<PathBuf> => Option<PathBuf>) Option::clone, path;
         // As in Redis, an empty name means no file.
         (Option<OsString> => Option<PathBuf>)
-            |it| it.as_ref().filter(|name| !name.is_empty()).map(PathBuf::from), path;
+            |file| file.as_ref().filter(|name| !name.is_empty()).map(PathBuf::from), path;
     }
     Choice {
-        (ConsistencyArg => Consistency) |it| (*it).into(), |it| it.as_str().into();
-        (Io => Io) Io::clone, |it| it.as_str().into();
-        (Option<u8> => Level) |it| it.map_or(Level::NEWEST, Level), Level::to_string;
+        (ConsistencyArg => Consistency) |mode| (*mode).into(), |mode| mode.as_str().into();
+        (Io => Io) Io::clone, |mode| mode.as_str().into();
+        (Option<u8> => Level) |level| level.map_or(Level::NEWEST, Level), Level::to_string;
         (Option<PolicyChange> => Option<PolicyChange>)
-            Option::clone, |it| EvictionPolicies::of(it.as_ref()).to_string();
+            Option::clone, |change| EvictionPolicies::of(change.as_ref()).to_string();
     }
     // The other words of each line are secret.
-    FirstWords { (Vec<String> => Vec<String>) Vec::clone, |it| first_words(it); }
+    FirstWords { (Vec<String> => Vec<String>) Vec::clone, |lines| first_words(lines); }
 }
 
 pub fn or_empty<T: Display>(value: &Option<T>) -> String {

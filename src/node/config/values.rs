@@ -251,7 +251,7 @@ mod tests {
     #[test]
     fn sizes_and_times_are_read_as_people_write_them() {
         let sizes = ["0", "64kb", "4 mb", "0.5gb", "1.5 GiB", " 7B "].map(str::parse);
-        let bytes = [0, 64 << 10, 4 << 20, 512 << 20, 1536 << 20, 7].map(|it| Ok(ByteSize(it)));
+        let bytes = [0, 64 << 10, 4 << 20, 512 << 20, 1536 << 20, 7].map(|len| Ok(ByteSize(len)));
         assert_eq!(sizes, bytes);
         for (bad, wanted) in [
             ("", "such as 512kb"),
@@ -287,7 +287,7 @@ mod tests {
         assert_eq!(levels, own.map(Ok));
         let addresses = ["localhost", "*", "[::1]", "10.0.0.1"]
             .map(|text| listen_address(text).map(|address| address.to_string()));
-        assert_eq!(addresses, ["127.0.0.1", "0.0.0.0", "::1", "10.0.0.1"].map(|it| Ok(it.into())));
+        assert_eq!(addresses, ["127.0.0.1", "0.0.0.0", "::1", "10.0.0.1"].map(|ip| Ok(ip.into())));
         assert!(listen_address("node1").unwrap_err().contains("0.0.0.0 for all"));
     }
 }

@@ -32,7 +32,7 @@ impl Config {
             ("masterauth-file", self.source_login.password.as_ref()),
             ("peer-secret-file", self.peer_secrets.first()),
         ] {
-            if given.contains_key(flag) && secret.is_some_and(|it| it.trim() != it) {
+            if given.contains_key(flag) && secret.is_some_and(|text| text.trim() != text) {
                 warnings.push(format!(
                     "The line in --{flag} begins or ends with a blank, which belongs to the secret"
                 ));

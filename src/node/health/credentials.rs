@@ -17,7 +17,7 @@ pub fn conditions(id: u32, report: &Report) -> Vec<Condition> {
     // Both ends of a link see the failure. Blame the end that hears no peer at all.
     let is_isolated = !report.peers.is_empty() && report.live_peers().next().is_none();
     let mut found = Vec::new();
-    let links = report.text("refused_links").split(',').filter_map(|it| it.split_once('='));
+    let links = report.text("refused_links").split(',').filter_map(|link| link.split_once('='));
     for (address, cause) in links {
         let (kind, predicate, remedy) = match cause {
             "secret" => (Kind::WrongPeerSecret, "has another peer secret than", SHARE_SECRET),
@@ -53,13 +53,13 @@ fn is_in_serving_group(report: &Report, address: &str) -> bool {
 /// Also drops that member's `MemberDown`, which would make the operator suspect the network.
 pub fn drop_repeats(conditions: &mut Vec<Condition>) {
     let is_refusal = |kind| matches!(kind, Kind::WrongPeerSecret | Kind::WrongCertificate);
-    let refused = Vec::from_iter(conditions.iter().filter(|it| is_refusal(it.kind)).cloned());
+    let refused = Vec::from_iter(conditions.iter().filter(|found| is_refusal(found.kind)).cloned());
     let mut kept = Vec::new();
-    conditions.retain(|it| match it.kind {
-        Kind::MemberDown => refused.iter().all(|other| other.node != it.node),
-        kind if is_refusal(kind) && kept.contains(it) => false,
+    conditions.retain(|found| match found.kind {
+        Kind::MemberDown => refused.iter().all(|other| other.node != found.node),
+        kind if is_refusal(kind) && kept.contains(found) => false,
         _ => {
-            kept.push(it.clone());
+            kept.push(found.clone());
             true
         }
     });

@@ -34,7 +34,8 @@ fn takeover(id: u32, report: &Report) -> Option<Condition> {
 }
 
 fn elections(id: u32, report: &Report) -> Option<Condition> {
-    let count = report.number("raft_recent_elections").filter(|it| *it >= FREQUENT_ELECTIONS)?;
+    let count =
+        report.number("raft_recent_elections").filter(|seen| *seen >= FREQUENT_ELECTIONS)?;
     let minutes = ELECTIONS_WINDOW.as_secs() / 60;
     let predicate = format!("has seen {count} elections within {minutes} minutes");
     let remedy = "the members' logs name the causes: check the network, the disks and the load. \
@@ -46,7 +47,8 @@ fn distance(id: u32, report: &Report) -> Option<Condition> {
     let own = report.number("raft_quorum_rtt_usec")?;
     let may_lead = |peer: &&PeerReport| peer.is_voter && !peer.is_in_maintenance;
     let peers = report.live_peers().filter(may_lead);
-    let (best, peer) = peers.filter_map(|it| Some((it.quorum_round_trip_micros?, it.id))).min()?;
+    let (best, peer) =
+        peers.filter_map(|other| Some((other.quorum_round_trip_micros?, other.id))).min()?;
     (own.saturating_sub(DISTANCE_MARGIN_MICROS) / 2 > best).then(|| {
         let (own, best) = (own / 1_000, best / 1_000);
         let predicate =

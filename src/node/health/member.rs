@@ -163,7 +163,8 @@ fn removal(id: u32, report: &Report) -> Option<Condition> {
 }
 
 fn redis_replica(id: u32, report: &Report) -> Option<Condition> {
-    let error = Some(report.text("redis_replica_error")).filter(|it| !matches!(*it, "" | "-"))?;
+    let error =
+        Some(report.text("redis_replica_error")).filter(|text| !matches!(*text, "" | "-"))?;
     let text = format!("cannot feed a replica of Redis: {error}");
     let remedy = "remove the cause, and a full copy replaces that replica's data. To keep its \
                   data, send it `REPLICAOF NO ONE`: the warning ends a minute later";
@@ -246,7 +247,8 @@ fn disk_use(report: &Report) -> Option<String> {
         "kept_flushes_bytes",
         "retained_log_bytes",
     ];
-    let [free, dir, backups, flushes, retained] = fields.map(|it| report.number(it).unwrap_or(0));
+    let [free, dir, backups, flushes, retained] =
+        fields.map(|field| report.number(field).unwrap_or(0));
     let parts = vec![
         (dir.saturating_sub(flushes + retained), "snapshots and log"),
         (retained, "retained log"),
@@ -297,7 +299,8 @@ fn backups(id: u32, report: &Report) -> Option<Condition> {
 }
 
 fn flush(id: u32, report: &Report) -> Option<Condition> {
-    let keys = counted(report.number("undoable_flush_keys").filter(|it| *it > 0)?, "key", "keys");
+    let keys =
+        counted(report.number("undoable_flush_keys").filter(|count| *count > 0)?, "key", "keys");
     let until = UnixTime(report.number("undoable_flush_until")?.saturating_mul(1000));
     let text = format!("can undo a flush of {keys} until {until}");
     let remedy = "if it was a mistake, find its index with `nodesync archive log DIR`, for that \
@@ -465,7 +468,8 @@ fn index_builds(id: u32, report: &Report) -> Option<Condition> {
         let text = format!("is rebuilding {indexes} after its start");
         let found = Condition::at(id, Kind::IndexesLoading, &text, WAIT);
         // A peer with a full disk leaves its clients to this node.
-        let is_excused = !live_voters(report).any(|it| it.serves_queries && !it.has_full_disk);
+        let is_excused =
+            !live_voters(report).any(|peer| peer.serves_queries && !peer.has_full_disk);
         return Some(Condition { is_excused, ..found.failing(ReadyCheck::INDEXES) });
     }
     // All members build a new index at the same time, so they stay ready.

@@ -35,7 +35,7 @@ fn joined(first: &Condition, others: &[&Condition]) -> Condition {
         // Name the group, because node ids repeat between groups.
         let group = alike[0].group.filter(|_| is_other_group);
         parts.extend(match (group, subjects.join(", ")) {
-            (None, subjects) => Some(subjects).filter(|it| !it.is_empty()),
+            (None, subjects) => Some(subjects).filter(|text| !text.is_empty()),
             (Some(group), subjects) if subjects.is_empty() => Some(format!("group {group}")),
             (Some(group), subjects) => Some(format!("{subjects} in group {group}")),
         });

@@ -59,8 +59,11 @@ pub fn conditions(report: &Report) -> Vec<Condition> {
     if report.groups.len() > 1 {
         found.iter_mut().for_each(|condition| condition.group = Some(report.group()));
         // `leadership` has judged the election in the node's own group.
-        let is_judged = |it: &GroupReport| it.number == report.group() && it.state == "leaderless";
-        found.extend(report.groups.iter().filter(|it| !is_judged(it)).filter_map(group::outage));
+        let is_judged =
+            |other: &GroupReport| other.number == report.group() && other.state == "leaderless";
+        found.extend(
+            report.groups.iter().filter(|other| !is_judged(other)).filter_map(group::outage),
+        );
     }
     found.sort_by_key(|condition| std::cmp::Reverse(condition.severity));
     found

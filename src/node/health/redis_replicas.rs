@@ -90,7 +90,8 @@ impl KeptReplica {
     /// Raises a condition unless some member feeds this replica. `reports` must cover all members.
     pub fn condition<'r>(&self, reports: impl Iterator<Item = &'r Report>) -> Option<Condition> {
         let mut replicas = reports.flat_map(ReplicaReport::all_of);
-        (!replicas.any(|it| it.port == self.port && !it.is_silent)).then(|| self.gone())
+        (!replicas.any(|replica| replica.port == self.port && !replica.is_silent))
+            .then(|| self.gone())
     }
 
     fn gone(&self) -> Condition {

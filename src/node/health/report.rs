@@ -158,7 +158,7 @@ impl PeerReport {
             zone: fields.get("zone").map(ToString::to_string),
             matched: number("match"),
             heard_ms: number("heard_ms"),
-            quorum_round_trip_micros: Some(number("quorum_rtt_usec")).filter(|it| *it > 0),
+            quorum_round_trip_micros: Some(number("quorum_rtt_usec")).filter(|micros| *micros > 0),
             takeover_penalty_ms: number("takeover_penalty_ms"),
             has_full_disk: is("disk_full"),
             has_full_memory: is("memory_full"),

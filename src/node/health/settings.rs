@@ -115,7 +115,7 @@ fn remedy_for_unequal(field: &str) -> &'static str {
 }
 
 fn hidden_keys(id: u32, report: &Report) -> Option<Condition> {
-    let keys = counted(report.number("hidden_keys").filter(|it| *it > 0)?, "key", "keys");
+    let keys = counted(report.number("hidden_keys").filter(|count| *count > 0)?, "key", "keys");
     let text = format!("hides {keys}: its `databases` is too low for clients to select them");
     let remedy =
         format!("start all members with `--databases {}`", report.text("databases_needed"));

@@ -69,7 +69,7 @@ fn fields_raise_their_conditions_and_only_some_block_readiness() {
         ("group1:state=serving group2:state=silent", "empty_group_down", true),
     ] {
         let found = found(fields);
-        let names: Vec<_> = found.iter().map(|it| it.kind.as_str()).collect();
+        let names: Vec<_> = found.iter().map(|condition| condition.kind.as_str()).collect();
         assert_eq!(names.join(" "), kinds, "{fields}");
         assert_eq!(!found.iter().any(Condition::blocks_readiness), is_ready, "{fields}");
     }
@@ -101,7 +101,11 @@ fn deleting_keys_is_advised_only_if_it_makes_disk_space() {
         ("disk_data_max_bytes:90 aof_last_write_status:err", "add disk space, but"),
     ] {
         let found = found(&format!("{full} used_memory_dataset:100 {fields}"));
-        assert_eq!(found.iter().filter(|it| it.remedy.starts_with(remedy)).count(), 2, "{found:?}");
+        assert_eq!(
+            found.iter().filter(|condition| condition.remedy.starts_with(remedy)).count(),
+            2,
+            "{found:?}"
+        );
     }
 }
 
@@ -120,7 +124,7 @@ fn a_leader_warns_of_a_delayed_takeover_of_frequent_elections_and_of_its_distanc
         ("raft_quorum_rtt_usec:9000", "quorum_rtt_usec=90", None),
     ] {
         let info = format!("raft_role:leader {own} raft_node2:addr=a,alive=yes,voter=yes,{peer}");
-        let kinds: Vec<_> = found(&info).iter().map(|it| it.kind.as_str()).collect();
+        let kinds: Vec<_> = found(&info).iter().map(|condition| condition.kind.as_str()).collect();
         assert_eq!(kinds, kind.as_slice(), "{info}");
     }
 }
@@ -130,6 +134,9 @@ fn a_full_process_is_not_told_to_raise_maxmemory() {
     for (resident, raises) in [(500, true), (950, false)] {
         let full = "maxmemory_reached:yes maxmemory_reached_here:yes total_system_memory:1000";
         let found = found(&format!("{full} used_memory_rss:{resident}"));
-        assert_eq!(found.iter().any(|it| it.remedy.contains("raise maxmemory")), raises);
+        assert_eq!(
+            found.iter().any(|condition| condition.remedy.contains("raise maxmemory")),
+            raises
+        );
     }
 }

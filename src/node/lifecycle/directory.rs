@@ -21,7 +21,7 @@ const UNLOADED: &str = "unloaded";
 
 /// What a start does about data that is not the node's own yet.
 #[derive(Default)]
-pub struct Survey<'a> {
+pub struct FoundData<'a> {
     /// The RDB or AOF file to load first.
     pub load: Option<&'a Path>,
     /// Data that the node starts without. It raises a health condition.
@@ -32,27 +32,28 @@ pub struct Survey<'a> {
 ///
 /// # Errors
 /// The reason why the node must not start, with the remedy.
-pub fn survey(config: &Config) -> Result<Survey<'_>, String> {
+pub fn survey(config: &Config) -> Result<FoundData<'_>, String> {
     let (mark, given) = (PreloadMark(&config.dir), &config.further.given);
     let is_marked = mark.path().exists();
     let is_private = matches!(config.process.preload_phase, Some(PreloadPhase::Loading));
     // A member that has lost its directory gets its data from the others, not from its own SAVE.
-    let load = config.process.preload().filter(|it| config.starts_alone() || !is_own_dump(it));
+    let load = config.process.preload().filter(|path| config.starts_alone() || !is_own_dump(path));
     let is_chosen = given.values.contains_key("preload");
     match load {
         _ if is_private || !is_marked && DataDir::exists(&config.dir) => {
-            return Ok(Survey::default());
+            return Ok(FoundData::default());
         }
         None if is_marked => return Err(mark.refusal()),
-        None if is_chosen => return Ok(Survey::default()),
+        None if is_chosen => return Ok(FoundData::default()),
         None => {}
         Some(source) => check_source(config, source)?,
     }
-    let passed_over = given.files.passed_over.clone().filter(|it| load.is_none() && has_data(it));
+    let passed_over =
+        given.files.passed_over.clone().filter(|path| load.is_none() && has_data(path));
     if !config.starts_alone() {
         let unloaded =
             other_layout(config).or(passed_over).or(config.process.preload().map(PathBuf::from));
-        return Ok(Survey { load, unloaded: unloaded.or_else(|| redis_data(config)) });
+        return Ok(FoundData { load, unloaded: unloaded.or_else(|| redis_data(config)) });
     }
     const OR_EMPTY: &str = "or add --preload \"\" to start empty";
     if let Some(other) = other_layout(config) {
@@ -62,7 +63,8 @@ pub fn survey(config: &Config) -> Result<Survey<'_>, String> {
              without --dir, {OR_EMPTY}"
         ));
     }
-    if let Some(file) = given.files.cluster_file.as_ref().filter(|it| !is_chosen && has_shards(it))
+    if let Some(file) =
+        given.files.cluster_file.as_ref().filter(|path| !is_chosen && has_shards(path))
     {
         return Err(format!(
             "{} names several masters of a Redis Cluster, and a node would claim all their slots: \
@@ -87,7 +89,7 @@ pub fn survey(config: &Config) -> Result<Survey<'_>, String> {
         ));
     }
     let unloaded = redis_data(config).filter(|_| load.is_none()).or_else(|| other_port(config));
-    Ok(Survey { load, unloaded })
+    Ok(FoundData { load, unloaded })
 }
 
 fn check_source(config: &Config, source: &Path) -> Result<(), String> {
@@ -101,7 +103,10 @@ fn check_source(config: &Config, source: &Path) -> Result<(), String> {
     }
     let file = source.metadata().map_err(|error| format!("--preload {name}: {error}"))?;
     // An AOF may be empty. After an empty RDB file, no start would load a good copy of it.
-    if file.is_file() && file.len() == 0 && source.extension().is_some_and(|it| it == "rdb") {
+    if file.is_file()
+        && file.len() == 0
+        && source.extension().is_some_and(|extension| extension == "rdb")
+    {
         return Err(format!("{name} is empty: copy it again, or remove it"));
     }
     Ok(())
@@ -115,7 +120,7 @@ fn has_data(path: &Path) -> bool {
         let mut items = Decoder::new(fs::File::open(path).ok()?.take(EMPTY_LEN_MAX)).ok()?;
         Some(items.all(|item| matches!(item, Ok(Item::Aux { .. }))))
     };
-    path.metadata().is_ok_and(|it| it.is_dir() || it.len() > 0 && is_keyless() != Some(true))
+    path.metadata().is_ok_and(|file| file.is_dir() || file.len() > 0 && is_keyless() != Some(true))
 }
 
 /// Finds a node's data that is missed only because `dir` has two meanings.
@@ -134,10 +139,12 @@ fn other_layout(config: &Config) -> Option<PathBuf> {
 /// Redis keeps its data when its port changes, so an operator may expect this data. But several
 /// servers may also share a directory, so this is no reason to refuse.
 fn other_port(config: &Config) -> Option<PathBuf> {
-    let parent =
-        config.dir.parent().filter(|it| it.ends_with(DATA_DIRS) && config.dump_file().is_some());
+    let parent = config
+        .dir
+        .parent()
+        .filter(|path| path.ends_with(DATA_DIRS) && config.dump_file().is_some());
     let all = parent.map_or_else(|| config.dir.join(DATA_DIRS), PathBuf::from).read_dir().ok()?;
-    all.flatten().map(|it| it.path()).find(|it| *it != config.dir && DataDir::exists(it))
+    all.flatten().map(|path| path.path()).find(|path| *path != config.dir && DataDir::exists(path))
 }
 
 /// Finds a file with one of Redis's default names, in the data directory or above it.
@@ -145,7 +152,7 @@ fn other_port(config: &Config) -> Option<PathBuf> {
 /// A volume that Redis has used often becomes the node's directory, or contains it. An AOF comes
 /// first, because Redis prefers it too.
 fn redis_data(config: &Config) -> Option<PathBuf> {
-    let is_default = config.dir.parent().is_some_and(|it| it.ends_with(DATA_DIRS));
+    let is_default = config.dir.parent().is_some_and(|path| path.ends_with(DATA_DIRS));
     let dirs = config.dir.ancestors().take(2 + usize::from(is_default));
     let names = ["appendonlydir", "appendonly.aof", "dump.rdb"];
     dirs.flat_map(|dir| names.map(|name| dir.join(name))).find(|path| has_data(path))
@@ -194,6 +201,6 @@ pub fn unloaded(config: &Config) -> Option<PathBuf> {
 pub fn stale_aof(config: &Config) -> Option<PathBuf> {
     // The directory may be a volume, which can only be emptied.
     let file = config.further.given.files.aof.as_ref().filter(|file| file.exists())?;
-    let is_manifest = file.extension().is_some_and(|it| it == "manifest");
+    let is_manifest = file.extension().is_some_and(|extension| extension == "manifest");
     std::path::absolute(if is_manifest { file.parent()? } else { file }).ok()
 }

@@ -225,7 +225,7 @@ fn open_log(
     options: WalOptions,
     users_changed_at: &mut Index,
 ) -> Result<(FileWal, Recovered), Fatal> {
-    let password = config.password.as_ref().map(|it| Password::new(it.as_bytes()).digest());
+    let password = config.password.as_ref().map(|text| Password::new(text.as_bytes()).digest());
     let mut see = |entry: &Entry| {
         if changes_users(entry, password) {
             *users_changed_at = entry.index.max(*users_changed_at);
@@ -252,7 +252,7 @@ fn changes_users(entry: &Entry, password: Option<[u8; 32]>) -> bool {
     Command::changes_users(&proposal.commands)
         || brings_users(&proposal.commands)
         || Command::password_declaration(&proposal.commands)
-            .is_some_and(|it| it.value.as_deref() != own)
+            .is_some_and(|declared| declared.value.as_deref() != own)
 }
 
 /// The id of a node that was started with port 0 and without an id. `port` is the one that it got.

@@ -179,7 +179,7 @@ impl Contacts {
 
     /// The settings that the peer has announced. A peer of an older release announces none.
     pub fn settings(&self, peer: NodeId) -> HashMap<String, String> {
-        self.advertised.lock().get(&peer).map(|it| it.settings.clone()).unwrap_or_default()
+        self.advertised.lock().get(&peer).map(|known| known.settings.clone()).unwrap_or_default()
     }
 
     /// Sends a message to the detector.

@@ -153,7 +153,9 @@ impl LinkOutput {
             let written = if self.parts.is_empty() {
                 send_without_waiting(stream, &bytes[at..]).inspect(|len| at += len)
             } else {
-                write_parts(&mut self.parts, &mut |it| send_slices_without_waiting(stream, it))
+                write_parts(&mut self.parts, &mut |slices| {
+                    send_slices_without_waiting(stream, slices)
+                })
             };
             match written {
                 Ok(_) => {}

@@ -26,10 +26,10 @@ const PART_BYTES: usize = 64 << 10;
 
 /// The messages outside of Raft that wait for one peer.
 #[derive(Default)]
-pub struct RelayQueue(Mutex<Waiting>);
+pub struct RelayQueue(Mutex<RelayBacklog>);
 
 #[derive(Default)]
-struct Waiting {
+struct RelayBacklog {
     /// True if there is a stream. Without a stream nothing is queued, because subscribers expect
     /// only new messages.
     is_up: bool,
@@ -96,7 +96,7 @@ impl RelayQueue {
 
     /// Empties the queue, because the link has got a stream or has lost it.
     pub fn reset(&self, is_up: bool) {
-        *self.0.lock() = Waiting { is_up, ..Waiting::default() };
+        *self.0.lock() = RelayBacklog { is_up, ..RelayBacklog::default() };
     }
 }
 

@@ -60,43 +60,43 @@ fn remedy(unusable: &Unusable) -> &'static str {
 }
 
 /// A line of the log.
-struct Line {
+struct LogLine {
     level: Level,
     tag: &'static str,
     text: String,
     is_routine: bool,
 }
 
-impl Line {
+impl LogLine {
     /// Marks a line that every start or stop of a whole cluster may cause.
-    fn routine(self) -> Line {
-        Line { is_routine: true, ..self }
+    fn routine(self) -> LogLine {
+        LogLine { is_routine: true, ..self }
     }
 }
 
-fn line(level: Level, tag: &'static str, text: impl Into<String>) -> Line {
-    Line { level, tag, text: text.into(), is_routine: false }
+fn line(level: Level, tag: &'static str, text: impl Into<String>) -> LogLine {
+    LogLine { level, tag, text: text.into(), is_routine: false }
 }
 
-fn failure(text: impl Into<String>) -> Line {
+fn failure(text: impl Into<String>) -> LogLine {
     line(Level::Error, "FAILURE", text)
 }
 
-fn election(text: impl Into<String>) -> Line {
+fn election(text: impl Into<String>) -> LogLine {
     line(Level::Info, "ELECTION", text).routine()
 }
 
-fn info(text: impl Into<String>) -> Line {
+fn info(text: impl Into<String>) -> LogLine {
     line(Level::Info, "NodeSync", text)
 }
 
-fn recovered(text: impl Into<String>) -> Line {
+fn recovered(text: impl Into<String>) -> LogLine {
     line(Level::Info, "RECOVERED", text)
 }
 
 /// Reports the events of a node to its log and to its watchers.
 #[derive(Default)]
-pub struct Journal {
+pub struct EventReporter {
     /// The HTTP clients of `/events`.
     pub watchers: Watchers,
     /// The number of elections that this node has begun, by cause.
@@ -106,7 +106,7 @@ pub struct Journal {
     is_stopping: AtomicBool,
 }
 
-impl Journal {
+impl EventReporter {
     /// Notes that the node is stopping. A lost majority is then not logged as a failure: the last
     /// node sees one whenever a whole cluster is stopped.
     pub fn note_stop(&self) {
@@ -119,13 +119,13 @@ impl Journal {
             if let Event::Campaign { cause, .. } = event {
                 *self.campaigns.lock().entry(cause.as_str()).or_default() += 1;
             }
-            let (name, facts) = facts(event);
-            let facts: Vec<_> = [("term", term.into())].into_iter().chain(facts).collect();
-            self.record(json(name, &facts));
+            let (name, fields) = fields(event);
+            let fields: Vec<_> = [("term", term.into())].into_iter().chain(fields).collect();
+            self.record(json(name, &fields));
             let is_expected = matches!(event, Event::QuorumLost { .. })
                 && self.is_stopping.load(Ordering::Relaxed);
             if !is_expected {
-                log(&words(event), name, &facts);
+                log(&words(event), name, &fields);
             }
         }
     }
@@ -141,10 +141,10 @@ impl Journal {
 
     /// Reports that the failure detector has changed its opinion of a peer.
     pub fn peer(&self, level: Level, name: &str, peer: NodeId, text: &str) {
-        let facts = [("peer", Value::from(peer.0))];
-        self.record(json(name, &facts));
+        let fields = [("peer", Value::from(peer.0))];
+        self.record(json(name, &fields));
         let tag = if level == Level::Warn { "FAILURE" } else { "RECOVERED" };
-        log(&line(level, tag, text).routine(), name, &facts);
+        log(&line(level, tag, text).routine(), name, &fields);
     }
 
     /// The number of elections that this node has begun, by cause.
@@ -175,14 +175,14 @@ impl Journal {
 }
 
 /// Writes a log line, with the event's name and fields for `--log-format json`.
-fn log(line: &Line, name: &str, facts: &[(&str, Value)]) {
-    let Line { level, tag, text, is_routine } = line;
+fn log(line: &LogLine, name: &str, fields: &[(&str, Value)]) {
+    let LogLine { level, tag, text, is_routine } = line;
     if *level > log::max_level() {
         return;
     }
     let mut pairs =
         vec![("event", log::kv::Value::from(name)), (ROUTINE_KEY, (*is_routine).into())];
-    pairs.extend(facts.iter().map(|(key, value)| (*key, log::kv::Value::from_display(value))));
+    pairs.extend(fields.iter().map(|(key, value)| (*key, log::kv::Value::from_display(value))));
     let mut record = log::Record::builder();
     record.level(*level).target(tag).key_values(&pairs);
     log::logger().log(&record.args(format_args!("{text}")).build());
@@ -195,16 +195,16 @@ fn vote(envelope: &Envelope) -> Value {
         Message::Vote(request) => ("vote_asked", request.pre, None),
         _ => ("", false, None),
     };
-    let mut facts =
+    let mut fields =
         vec![("to", envelope.to.0.into()), ("term", envelope.term.into()), ("pre", is_pre.into())];
-    facts.extend(granted.map(|granted| ("granted", granted.into())));
-    json(name, &facts)
+    fields.extend(granted.map(|granted| ("granted", granted.into())));
+    json(name, &fields)
 }
 
 /// An event as JSON, for watchers.
-fn json(name: &str, facts: &[(&str, Value)]) -> Value {
+fn json(name: &str, fields: &[(&str, Value)]) -> Value {
     let mut object = Map::new();
-    for (key, value) in facts {
+    for (key, value) in fields {
         object.insert((*key).to_owned(), value.clone());
     }
     object.insert("event".into(), name.into());
@@ -213,7 +213,7 @@ fn json(name: &str, facts: &[(&str, Value)]) -> Value {
 }
 
 /// The name and the fields of an event. docs/reference/metrics.md lists them.
-fn facts(event: &Event) -> (&'static str, Vec<(&'static str, Value)>) {
+fn fields(event: &Event) -> (&'static str, Vec<(&'static str, Value)>) {
     let id = |node: &NodeId| Value::from(node.0);
     let ids = |nodes: &[NodeId]| vec![("members", nodes.iter().map(id).collect::<Value>())];
     match event {
@@ -270,7 +270,7 @@ fn facts(event: &Event) -> (&'static str, Vec<(&'static str, Value)>) {
     }
 }
 
-fn memory(is_full: bool, used_mb: u64) -> Line {
+fn memory(is_full: bool, used_mb: u64) -> LogLine {
     if is_full {
         failure(format!(
             "Memory is full ({used_mb} MB of data and log on this node; --maxmemory of this node \
@@ -283,7 +283,7 @@ fn memory(is_full: bool, used_mb: u64) -> Line {
     }
 }
 
-fn tombstones_purged(absent: &[NodeId]) -> Line {
+fn tombstones_purged(absent: &[NodeId]) -> LogLine {
     let absent: Vec<String> = absent.iter().map(ToString::to_string).collect();
     failure(format!(
         "Tombstones take too much space, and are purged without waiting for {}. An eventual write \
@@ -292,13 +292,13 @@ fn tombstones_purged(absent: &[NodeId]) -> Line {
     ))
 }
 
-fn stepped_down(cause: Cause) -> Line {
+fn stepped_down(cause: Cause) -> LogLine {
     // A newer term ends a leadership normally (§5.1). Any other cause is a problem.
     let level = if cause == Cause::NewerTerm { Level::Info } else { Level::Warn };
     line(level, "ELECTION", format!("Stepped down as leader: {}", cause.as_str())).routine()
 }
 
-fn members(members: &Members) -> Line {
+fn members(members: &Members) -> LogLine {
     let names: Vec<String> = members.iter().map(Member::to_string).collect();
     let (names, level) = (names.join(", "), members.level());
     info(format!("The members are {names}, at feature level {level}")).routine()
@@ -306,7 +306,7 @@ fn members(members: &Members) -> Line {
 
 /// An event as a line of text.
 #[expect(clippy::too_many_lines, reason = "one flat match")]
-fn words(event: &Event) -> Line {
+fn words(event: &Event) -> LogLine {
     match event {
         Event::Campaign { term, cause } => {
             election(format!("Campaigning for term {term}: {}", cause.as_str()))

@@ -21,7 +21,7 @@ use nodesync_store::{Execution, ExecutionObserver};
 use parking_lot::Mutex;
 
 use super::slow_log::{LogLimits, SlowEntry, SlowLog};
-use super::timeline::Stops;
+use super::timeline::StageTimes;
 use crate::clients::memory::ClientMemory;
 
 /// A cause has executed for at least the SLOWLOG threshold divided by this. With our default
@@ -55,14 +55,14 @@ pub struct Executions {
     node: NodeId,
     clock: Clock,
     parameters: Parameters,
-    state: Mutex<State>,
+    state: Mutex<ExecutionLogs>,
     /// Weak to avoid a cycle: the client memory refers to the store, whose timer refers to this
     /// value.
     memory: Weak<ClientMemory>,
 }
 
 #[derive(Default)]
-struct State {
+struct ExecutionLogs {
     /// The memory of the logs above [`FREE_LOG_BYTES`].
     counted_bytes: usize,
     /// The newest first.
@@ -141,7 +141,7 @@ impl Executions {
     }
 
     /// Counts the logs as client memory. Call this after each change of a log.
-    fn count_logs(&self, state: &mut State) {
+    fn count_logs(&self, state: &mut ExecutionLogs) {
         let bytes: usize = state.large.iter().chain([&state.log]).map(SlowLog::own_bytes).sum();
         let counted = bytes.saturating_sub(FREE_LOG_BYTES);
         let former = std::mem::replace(&mut state.counted_bytes, counted);
@@ -171,7 +171,13 @@ impl Executions {
     }
 
     /// Logs the slow calls of the client with this address and name.
-    pub fn log_calls(&self, calls: &[SlowCall], address: &str, name: &str, stops: Option<Stops>) {
+    pub fn log_calls(
+        &self,
+        calls: &[SlowCall],
+        address: &str,
+        name: &str,
+        stops: Option<StageTimes>,
+    ) {
         calls.iter().for_each(|call| self.log_if_large(call, address, name));
         let Some(len_max) = self.parameters.keeps_slow(Duration::MAX) else { return };
         let (now, mut queued) = (self.clock.now(), Duration::ZERO);
@@ -279,14 +285,14 @@ impl Executions {
     }
 }
 
-impl State {
+impl ExecutionLogs {
     /// Removes and returns the execution of a call. Of several attempts, such as a script's, the
     /// longest counts.
     fn claim(&mut self, call: &SlowCall, now: Now) -> Option<Unclaimed> {
         let (fingerprint, began) = (call.fingerprint?, now - call.took - REPORT_DELAY_MAX);
-        let recent = self.unclaimed.iter().take_while(|it| it.ended >= began).enumerate();
-        let own = recent.filter(|(_, it)| it.fingerprint == fingerprint && it.took <= call.took);
-        let (at, _) = own.max_by_key(|(_, it)| it.took)?;
+        let recent = self.unclaimed.iter().take_while(|run| run.ended >= began).enumerate();
+        let own = recent.filter(|(_, run)| run.fingerprint == fingerprint && run.took <= call.took);
+        let (at, _) = own.max_by_key(|(_, run)| run.took)?;
         self.unclaimed.remove(at)
     }
 }

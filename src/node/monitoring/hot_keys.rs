@@ -27,15 +27,15 @@ pub struct HotKeys {
     /// A bit for each feature that needs connections to measure their commands. While no bit is
     /// set, connections read nothing else here.
     reasons: AtomicU8,
-    count: Mutex<Option<Count>>,
+    count: Mutex<Option<HotKeysSession>>,
 }
 
-struct Count {
+struct HotKeysSession {
     options: HotKeysOptions,
     processor: ProcessorClock,
     begun_ms: u64,
-    begun: Moment,
-    ended: Option<Moment>,
+    begun: ClockReading,
+    ended: Option<ClockReading>,
     rng: Rng,
     /// The time and the bytes of all commands, also of those that were not sampled.
     micros: u64,
@@ -45,7 +45,7 @@ struct Count {
 }
 
 #[derive(Clone, Copy)]
-struct Moment {
+struct ClockReading {
     at: Instant,
     processor: (f64, f64),
 }
@@ -95,24 +95,26 @@ impl HotKeys {
 
     /// Ends the tracking session if its DURATION is over.
     pub fn end_if_due(&self) {
-        let is_due = |count: &&mut Count| {
+        let is_due = |count: &&mut HotKeysSession| {
             count.options.duration.is_some_and(|duration| count.begun.at.elapsed() >= duration)
         };
-        if self.is_on() {
-            self.count.lock().as_mut().filter(is_due).into_iter().for_each(|it| self.end(it));
+        if self.is_on()
+            && let Some(count) = self.count.lock().as_mut().filter(is_due)
+        {
+            self.end(count);
         }
     }
 
-    fn end(&self, count: &mut Count) {
-        count.ended.get_or_insert(Moment::now(count.processor));
+    fn end(&self, count: &mut HotKeysSession) {
+        count.ended.get_or_insert(ClockReading::now(count.processor));
         self.set_reason(Self::COUNT, false);
     }
 
     /// Answers a subcommand of HOTKEYS.
-    pub fn answer(&self, question: HotKeysRequest, processor: ProcessorClock) -> Reply {
+    pub fn answer(&self, request: HotKeysRequest, processor: ProcessorClock) -> Reply {
         self.end_if_due();
         let mut count = self.count.lock();
-        match (question, count.as_mut().filter(|count| count.ended.is_none())) {
+        match (request, count.as_mut().filter(|count| count.ended.is_none())) {
             (HotKeysRequest::Start(_), Some(_)) => {
                 return Reply::error("ERR hotkey tracking session already in progress");
             }
@@ -121,12 +123,14 @@ impl HotKeys {
                     "ERR hotkey tracking session in progress, stop tracking first",
                 );
             }
-            (HotKeysRequest::Get, _) => return count.as_ref().map_or(Reply::Null, Count::report),
+            (HotKeysRequest::Get, _) => {
+                return count.as_ref().map_or(Reply::Null, HotKeysSession::report);
+            }
             (HotKeysRequest::Stop, None) => return Reply::Null,
             (HotKeysRequest::Stop, Some(count)) => self.end(count),
             (HotKeysRequest::Reset, None) => *count = None,
             (HotKeysRequest::Start(options), None) => {
-                *count = Some(Count::new(options, processor));
+                *count = Some(HotKeysSession::new(options, processor));
                 self.set_reason(Self::COUNT, true);
             }
         }
@@ -134,18 +138,29 @@ impl HotKeys {
     }
 }
 
-impl Moment {
-    fn now(processor: ProcessorClock) -> Moment {
-        Moment { at: Instant::now(), processor: processor() }
+impl ClockReading {
+    fn now(processor: ProcessorClock) -> ClockReading {
+        ClockReading { at: Instant::now(), processor: processor() }
     }
 }
 
-impl Count {
-    fn new(options: HotKeysOptions, processor: ProcessorClock) -> Count {
+impl HotKeysSession {
+    fn new(options: HotKeysOptions, processor: ProcessorClock) -> HotKeysSession {
         let (ended, micros, bytes, by_time, by_bytes) = Default::default();
-        let (begun_ms, begun) = (wall_micros() / 1000, Moment::now(processor));
+        let (begun_ms, begun) = (wall_micros() / 1000, ClockReading::now(processor));
         let rng = Rng::new(begun_ms);
-        Count { options, processor, begun_ms, begun, ended, rng, micros, bytes, by_time, by_bytes }
+        HotKeysSession {
+            options,
+            processor,
+            begun_ms,
+            begun,
+            ended,
+            rng,
+            micros,
+            bytes,
+            by_time,
+            by_bytes,
+        }
     }
 
     fn add(&mut self, KeyUse { keys, micros, bytes }: &KeyUse) {
@@ -169,7 +184,7 @@ impl Count {
     /// The reply to HOTKEYS GET.
     fn report(&self) -> Reply {
         let HotKeysOptions { by_time, by_bytes, count, ratio, .. } = self.options;
-        let (begun, end) = (self.begun, self.ended.unwrap_or(Moment::now(self.processor)));
+        let (begun, end) = (self.begun, self.ended.unwrap_or(ClockReading::now(self.processor)));
         let number = |number: u64| Reply::Integer(number.cast_signed());
         let millis = |time: Duration| number(time.as_millis() as u64);
         let since = |begun: f64, end: f64| number(((end - begun) * 1000.0) as u64);
@@ -214,7 +229,7 @@ impl Ranking {
     /// The `count` heaviest keys, each followed by its weight.
     fn top(&self, count: usize) -> Reply {
         let mut keys: Vec<_> =
-            self.keys.iter().map(|(key, it)| (Reverse(it.counted), key)).collect();
+            self.keys.iter().map(|(key, weights)| (Reverse(weights.counted), key)).collect();
         keys.sort_unstable();
         let pairs = keys
             .into_iter()
@@ -248,7 +263,7 @@ mod tests {
         let (hot_keys, duration) = (HotKeys::default(), Some(Duration::ZERO));
         let options =
             HotKeysOptions { by_time: true, by_bytes: true, count: 1, duration, ratio: 1 };
-        let answer = |question| hot_keys.answer(question, || (0.0, 0.0));
+        let answer = |request| hot_keys.answer(request, || (0.0, 0.0));
         let uses = [KeyUse { keys: vec![b"a"[..].into(), b"b"[..].into()], micros: 4, bytes: 20 }];
         assert_eq!(answer(HotKeysRequest::Start(options)), Reply::OK);
         hot_keys.record(&uses);

@@ -60,10 +60,10 @@ impl Samples {
 
 /// The samples of a node's last hour.
 #[derive(Debug, Default)]
-pub struct History(Mutex<Moments>);
+pub struct History(Mutex<SampleRings>);
 
 #[derive(Debug, Default)]
-struct Moments {
+struct SampleRings {
     older: VecDeque<Moment>,
     recent: VecDeque<Moment>,
 }
@@ -88,7 +88,7 @@ pub struct Moment {
 impl History {
     /// Adds a sample, if the last sample is at least a second old.
     pub fn note(&self, now: Instant, moment: impl FnOnce() -> Moment) {
-        let Moments { older, recent } = &mut *self.0.lock();
+        let SampleRings { older, recent } = &mut *self.0.lock();
         let second = Duration::from_secs(1);
         if recent.back().is_some_and(|last| now.saturating_duration_since(last.at) < second) {
             return;
@@ -109,7 +109,7 @@ impl History {
     /// The samples of this age or younger, the oldest first.
     pub fn latest(&self, now: Instant, age: Duration) -> Vec<Moment> {
         let is_wanted = |moment: &&Moment| now.saturating_duration_since(moment.at) <= age;
-        let Moments { older, recent } = &*self.0.lock();
+        let SampleRings { older, recent } = &*self.0.lock();
         older.iter().chain(recent).filter(is_wanted).cloned().collect()
     }
 }
@@ -128,10 +128,10 @@ impl MemoryPeak {
 /// Measures the replication lag as a time. A mark is the end of the leader's log at one moment. The
 /// lag is the time until this node has applied the mark; then the next mark is set.
 #[derive(Debug)]
-pub struct LagWatch(Mutex<Mark>);
+pub struct LagWatch(Mutex<LagMark>);
 
 #[derive(Clone, Copy, Debug)]
-struct Mark {
+struct LagMark {
     index: Index,
     set: Instant,
     /// The time that the previous mark took.
@@ -141,7 +141,7 @@ struct Mark {
 impl LagWatch {
     /// Begins to measure at `now`.
     pub fn new(now: Instant) -> LagWatch {
-        LagWatch(Mutex::new(Mark { index: 0, set: now, took: Duration::ZERO }))
+        LagWatch(Mutex::new(LagMark { index: 0, set: now, took: Duration::ZERO }))
     }
 
     /// Takes a sample: the node has applied entries up to `applied`, and the leader's log ends at
@@ -150,7 +150,7 @@ impl LagWatch {
         let mut mark = self.0.lock();
         let age = now.saturating_duration_since(mark.set);
         if applied >= mark.index {
-            *mark = Mark { index: last, set: now, took: age };
+            *mark = LagMark { index: last, set: now, took: age };
         }
         // If the node falls further behind, show that before it reaches the mark.
         if applied >= last { Duration::ZERO } else { age.max(mark.took) }

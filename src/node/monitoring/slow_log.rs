@@ -13,7 +13,7 @@ use nodesync_base::allocations::drop_and_check;
 use nodesync_base::clock::Now;
 use nodesync_protocol::{Reply, SlowCall};
 
-use super::timeline::Stops;
+use super::timeline::StageTimes;
 
 /// The most old timed commands that are skipped to drop a later untimed command instead.
 const SUSPECTS_MAX: usize = 16;
@@ -52,7 +52,7 @@ pub(super) struct SlowEntry {
     pub is_cause: bool,
     pub address: String,
     pub name: String,
-    pub stops: Option<Stops>,
+    pub stops: Option<StageTimes>,
 }
 
 impl SlowLog {
@@ -82,7 +82,8 @@ impl SlowLog {
             return cause;
         }
         // A timed command may have executed for long at another node.
-        let is_victim = |it: &SlowEntry| it.call.fingerprint.is_none() && it.may_await(oldest);
+        let is_victim =
+            |entry: &SlowEntry| entry.call.fingerprint.is_none() && entry.may_await(oldest);
         let suspects = self.others.iter().rev().take(SUSPECTS_MAX + 1).position(is_victim);
         self.others.remove(self.others.len() - 1 - suspects.unwrap_or(0))
     }
@@ -110,8 +111,8 @@ impl SlowLog {
 
     /// The memory of the log in bytes.
     pub fn own_bytes(&self) -> usize {
-        let places = self.causes.capacity() + self.others.capacity();
-        self.entry_bytes + places * size_of::<SlowEntry>()
+        let slots = self.causes.capacity() + self.others.capacity();
+        self.entry_bytes + slots * size_of::<SlowEntry>()
     }
 
     /// The latest `count` entries, the newest first. An older cause takes the place of a victim.
@@ -121,7 +122,9 @@ impl SlowLog {
         let mut shown = Vec::new();
         while shown.len() < count.min(self.len()) {
             let other_id = others.peek().map(|other| other.id);
-            shown.extend(causes.next_if(|it| Some(it.id) > other_id).or_else(|| others.next()));
+            shown.extend(
+                causes.next_if(|cause| Some(cause.id) > other_id).or_else(|| others.next()),
+            );
         }
         let mut older = Vec::new();
         shown.reverse();
@@ -170,9 +173,9 @@ impl SlowEntry {
     /// that did not wait for a log entry has stages only if it has executed for long.
     pub fn with_stages(&self) -> Reply {
         let (queue, none) = (self.call.took.saturating_sub(self.execution), Duration::ZERO);
-        let without_entry = self.is_cause.then_some(Stops { queue, log: none, quorum: none });
+        let without_entry = self.is_cause.then_some(StageTimes { queue, log: none, quorum: none });
         let stops = self.stops.or(without_entry);
-        let stages = stops.map_or(Reply::Map(vec![]), |Stops { queue, log, quorum }| {
+        let stages = stops.map_or(Reply::Map(vec![]), |StageTimes { queue, log, quorum }| {
             let apply = self.call.took.saturating_sub(queue + log + quorum);
             let stages = [("queue", queue), ("log", log), ("quorum", quorum), ("apply", apply)];
             Reply::fields(stages.map(|(name, time)| (name, micros(time))))

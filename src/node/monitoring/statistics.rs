@@ -39,12 +39,12 @@ const SAMPLES_MAX: usize = 160;
 /// The statistics of a node.
 #[derive(Default)]
 pub struct Statistics {
-    shards: [Mutex<Shard>; SHARDS],
+    shards: [Mutex<StatsShard>; SHARDS],
     errors: Mutex<ErrorCounts>,
     /// The time of the latest reply with the code `OOM`.
     last_oom: Mutex<Option<Instant>>,
-    rate: Mutex<Rate>,
-    samples: Mutex<Samples>,
+    rate: Mutex<CommandRate>,
+    samples: Mutex<LatencySamples>,
     /// `latency-monitor-threshold` in milliseconds. 0 means off.
     threshold_ms: AtomicU64,
     /// True for `latency-tracking no`.
@@ -58,10 +58,10 @@ pub struct Statistics {
 /// One shard of the table: the commands that its threads have reported.
 #[derive(Default)]
 #[repr(align(64))] // a cache line
-struct Shard {
+struct StatsShard {
     /// Keyed by the address and length of the name, which are quicker to hash and compare than its
     /// letters.
-    commands: HashMap<(usize, usize), (&'static str, Usage), RandomState>,
+    commands: HashMap<(usize, usize), (&'static str, CommandUsage), RandomState>,
     /// The number of read keys that existed, and of those that did not.
     hits: u64,
     misses: u64,
@@ -69,17 +69,17 @@ struct Shard {
 
 /// The calls of one command.
 #[derive(Clone, Debug, Default)]
-pub struct Usage {
+pub struct CommandUsage {
     pub calls: u64,
     pub failed: u64,
     pub rejected: u64,
     pub micros: u64,
-    latencies: Histogram,
+    latencies: LatencyBuckets,
 }
 
 /// The rate of commands, sampled about every second.
 #[derive(Default)]
-struct Rate {
+struct CommandRate {
     /// The time of the latest sample, and the number of calls up to then.
     sampled: Option<(Instant, u64)>,
     per_second: u64,
@@ -88,12 +88,12 @@ struct Rate {
 /// A histogram of latencies in microseconds. The width of a bucket is at most an eighth of its
 /// values.
 #[derive(Clone, Debug, Default)]
-struct Histogram(Vec<u64>);
+struct LatencyBuckets(Vec<u64>);
 
 /// The samples of a LATENCY event, as (Unix seconds, milliseconds) with the latest last, and the
 /// longest latency ever.
 #[derive(Default)]
-struct Samples {
+struct LatencySamples {
     latest: VecDeque<(i64, i64)>,
     max_ms: i64,
 }
@@ -107,7 +107,7 @@ impl Statistics {
         let mut shard = self.shards[SHARD.with(|shard| *shard)].lock();
         for count in &answered.calls {
             let entry = shard.commands.entry((count.name.as_ptr().addr(), count.name.len()));
-            entry.or_insert_with(|| (count.name, Usage::default())).1.add(count, is_tracked);
+            entry.or_insert_with(|| (count.name, CommandUsage::default())).1.add(count, is_tracked);
             slowest = slowest.max(count.took);
         }
         shard.hits += answered.hits;
@@ -137,10 +137,10 @@ impl Statistics {
 
     /// CONFIG RESETSTAT. It does not reset SLOWLOG and LATENCY, which have commands for that.
     pub fn reset(&self) {
-        self.shards.iter().for_each(|shard| *shard.lock() = Shard::default());
+        self.shards.iter().for_each(|shard| *shard.lock() = StatsShard::default());
         *self.errors.lock() = ErrorCounts::default();
         *self.last_oom.lock() = None;
-        *self.rate.lock() = Rate::default();
+        *self.rate.lock() = CommandRate::default();
         self.transactions.reset_sums();
     }
 
@@ -167,13 +167,14 @@ impl Statistics {
 
     /// The number of calls of all commands.
     pub fn calls(&self) -> u64 {
-        let calls = |shard: &Shard| shard.commands.values().map(|(_, it)| it.calls).sum::<u64>();
+        let calls =
+            |shard: &StatsShard| shard.commands.values().map(|(_, usage)| usage.calls).sum::<u64>();
         self.shards.iter().map(|shard| calls(&shard.lock())).sum()
     }
 
     /// All commands together.
-    pub fn total(&self) -> Usage {
-        let mut total = Usage::default();
+    pub fn total(&self) -> CommandUsage {
+        let mut total = CommandUsage::default();
         for shard in &self.shards {
             shard.lock().commands.values().for_each(|(_, usage)| total.merge(usage));
         }
@@ -187,8 +188,8 @@ impl Statistics {
     }
 
     /// The usage of each command, by name.
-    pub fn commands(&self) -> BTreeMap<&'static str, Usage> {
-        let mut all = BTreeMap::<&'static str, Usage>::new();
+    pub fn commands(&self) -> BTreeMap<&'static str, CommandUsage> {
+        let mut all = BTreeMap::<&'static str, CommandUsage>::new();
         for shard in &self.shards {
             for (name, usage) in shard.lock().commands.values() {
                 all.entry(name).or_default().merge(usage);
@@ -216,7 +217,7 @@ impl Statistics {
         };
         let commands = self.commands().into_iter();
         let used = commands.filter(|(name, usage)| is_wanted(name) && usage.latencies.len() > 0);
-        let entry = |(name, usage): (&'static str, Usage)| {
+        let entry = |(name, usage): (&'static str, CommandUsage)| {
             let counts = usage.latencies.by_powers_of_two().into_iter();
             let counts =
                 counts.map(|(up_to, count)| (Reply::Integer(up_to), Reply::Integer(count)));
@@ -272,7 +273,7 @@ impl Statistics {
     }
 }
 
-impl Usage {
+impl CommandUsage {
     fn add(&mut self, count: &CallCount, is_tracked: bool) {
         let micros = u64::try_from(count.took.as_micros()).unwrap_or(u64::MAX);
         self.calls += count.calls;
@@ -284,7 +285,7 @@ impl Usage {
         }
     }
 
-    fn merge(&mut self, other: &Usage) {
+    fn merge(&mut self, other: &CommandUsage) {
         self.calls += other.calls;
         self.failed += other.failed;
         self.rejected += other.rejected;
@@ -295,7 +296,8 @@ impl Usage {
     /// A copy of the latencies.
     pub fn distribution(&self) -> Distribution {
         let used = self.latencies.0.iter().enumerate().filter(|(_, count)| **count > 0);
-        let buckets = used.map(|(bucket, count)| (Histogram::highest(bucket), *count)).collect();
+        let buckets =
+            used.map(|(bucket, count)| (LatencyBuckets::highest(bucket), *count)).collect();
         Distribution { count: self.calls, micros: self.micros, buckets }
     }
 
@@ -307,7 +309,10 @@ impl Usage {
     /// The number of calls that took less than `micros`, which must be a power of two.
     pub fn below(&self, micros: u64) -> u64 {
         let buckets = self.latencies.0.iter().enumerate();
-        buckets.filter(|(at, _)| Histogram::highest(*at) < micros).map(|(_, count)| count).sum()
+        buckets
+            .filter(|(at, _)| LatencyBuckets::highest(*at) < micros)
+            .map(|(_, count)| count)
+            .sum()
     }
 
     /// The latency in microseconds that `percent` of the calls did not exceed. `None` without
@@ -320,11 +325,11 @@ impl Usage {
             below += count;
             below >= wanted
         });
-        reached.map(Histogram::highest)
+        reached.map(LatencyBuckets::highest)
     }
 }
 
-impl Histogram {
+impl LatencyBuckets {
     fn add(&mut self, micros: u64, calls: u64) {
         // Up to 7 µs, each value has a bucket. From there on, each power of two has eight.
         let micros = micros.min(u32::MAX.into());
@@ -336,7 +341,7 @@ impl Histogram {
         self.0[bucket] += calls;
     }
 
-    fn merge(&mut self, other: &Histogram) {
+    fn merge(&mut self, other: &LatencyBuckets) {
         // Requests wait for the shard's lock meanwhile, so grow once and then only add.
         self.0.resize(self.0.len().max(other.0.len()), 0);
         self.0.iter_mut().zip(&other.0).for_each(|(sum, count)| *sum += count);
@@ -359,7 +364,7 @@ impl Histogram {
         let mut sum = 0;
         for (bucket, count) in self.0.iter().enumerate().filter(|(_, count)| **count > 0) {
             sum += *count as i64;
-            let up_to = Histogram::highest(bucket).max(1).next_power_of_two() as i64;
+            let up_to = LatencyBuckets::highest(bucket).max(1).next_power_of_two() as i64;
             match counts.last_mut() {
                 Some(last) if last.0 == up_to => last.1 = sum,
                 _ => counts.push((up_to, sum)),
@@ -369,7 +374,7 @@ impl Histogram {
     }
 }
 
-impl Samples {
+impl LatencySamples {
     /// Adds a sample. As in Redis, only the longest latency of each second is kept.
     fn add(&mut self, took: Duration) {
         let at = (wall_micros() / 1_000_000) as i64;
@@ -392,22 +397,22 @@ mod tests {
     #[test]
     fn a_percentile_is_at_most_an_eighth_above_its_latency() {
         for micros in (0..100).chain((7..32).map(|power| (1 << power) + 3)) {
-            let mut usage = Usage::default();
+            let mut usage = CommandUsage::default();
             usage.latencies.add(micros, 5);
             for percent in [0.0, 50.0, 100.0] {
                 let found = usage.percentile(percent).expect("there are calls");
                 assert!(found >= micros && found <= micros + micros / 8, "{micros}: {found}");
             }
         }
-        assert_eq!(Usage::default().percentile(50.0), None);
-        let mut usage = Usage::default();
+        assert_eq!(CommandUsage::default().percentile(50.0), None);
+        let mut usage = CommandUsage::default();
         [3, 4, 7, 8, 1 << 20].into_iter().for_each(|micros| usage.latencies.add(micros, 1));
         assert_eq!([1, 4, 8, 16, 1 << 20, 1 << 21].map(|end| usage.below(end)), [0, 1, 3, 4, 4, 5]);
     }
 
     #[test]
     fn percentiles_and_powers_of_two_follow_the_calls() {
-        let mut usage = Usage::default();
+        let mut usage = CommandUsage::default();
         for (micros, calls) in [(1, 50), (3, 40), (100, 9), (5_000, 1)] {
             usage.latencies.add(micros, calls);
         }

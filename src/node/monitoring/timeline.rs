@@ -14,11 +14,11 @@ use nodesync_service::AwaitedEntry;
 
 /// The number of slots in the ring. Far fewer entries are in progress at a time, because each has a
 /// client waiting for it.
-const PLACES: u64 = 1024;
+const RING_SLOTS: u64 = 1024;
 
 /// The times of the latest entries.
 pub struct Timeline {
-    places: Box<[Place]>,
+    slots: Box<[EntryTimes]>,
     /// The last log index and the commit index, as of the latest step of the Raft core.
     last: AtomicU64,
     commit: AtomicU64,
@@ -27,7 +27,7 @@ pub struct Timeline {
 /// The times of one entry in microseconds of this node's clock. A time before `appended` belongs to
 /// an earlier entry.
 #[derive(Default)]
-struct Place {
+struct EntryTimes {
     index: AtomicU64,
     appended: AtomicU64,
     durable: AtomicU64,
@@ -36,7 +36,7 @@ struct Place {
 
 /// The time that a client's write has spent in each stage. The rest of its time is `apply`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Stops {
+pub struct StageTimes {
     /// Until the entry was in this node's log. On a follower, that includes the round trip to the
     /// leader.
     pub queue: Duration,
@@ -48,8 +48,8 @@ pub struct Stops {
 
 impl Default for Timeline {
     fn default() -> Timeline {
-        let places = (0..PLACES).map(|_| Place::default()).collect();
-        Timeline { places, last: AtomicU64::new(0), commit: AtomicU64::new(0) }
+        let slots = (0..RING_SLOTS).map(|_| EntryTimes::default()).collect();
+        Timeline { slots, last: AtomicU64::new(0), commit: AtomicU64::new(0) }
     }
 }
 
@@ -61,9 +61,9 @@ impl Timeline {
         if last != before {
             self.last.store(last, Ordering::Relaxed);
             for index in newest(before + 1, last) {
-                let place = self.place(index);
-                place.appended.store(now.0, Ordering::Relaxed);
-                place.index.store(index, Ordering::Release);
+                let slot = self.slot(index);
+                slot.appended.store(now.0, Ordering::Relaxed);
+                slot.index.store(index, Ordering::Release);
             }
         }
         let before = self.commit.load(Ordering::Relaxed);
@@ -72,48 +72,48 @@ impl Timeline {
         }
         self.commit.store(commit, Ordering::Relaxed);
         for index in newest(before + 1, commit) {
-            self.place(index).committed.store(now.0, Ordering::Relaxed);
+            self.slot(index).committed.store(now.0, Ordering::Relaxed);
         }
-        let place = self.place(commit);
-        let is_known = place.index.load(Ordering::Relaxed) == commit;
-        is_known.then(|| now.since(Now(place.appended.load(Ordering::Relaxed))))
+        let slot = self.slot(commit);
+        let is_known = slot.index.load(Ordering::Relaxed) == commit;
+        is_known.then(|| now.since(Now(slot.appended.load(Ordering::Relaxed))))
     }
 
     /// Records that the entries from `first` to `last` are on the disk. Called by the wal thread.
     pub fn note_durable(&self, now: Now, first: Index, last: Index) {
         for index in newest(first, last) {
-            self.place(index).durable.store(now.0, Ordering::Relaxed);
+            self.slot(index).durable.store(now.0, Ordering::Relaxed);
         }
     }
 
     /// The stages of a committed write. `None` if a later entry has taken its slot.
-    pub fn stops(&self, awaited: AwaitedEntry) -> Option<Stops> {
-        let place = self.place(awaited.entry);
-        if place.index.load(Ordering::Acquire) != awaited.entry {
+    pub fn stops(&self, awaited: AwaitedEntry) -> Option<StageTimes> {
+        let slot = self.slot(awaited.entry);
+        if slot.index.load(Ordering::Acquire) != awaited.entry {
             return None;
         }
         let time = |at: &AtomicU64| at.load(Ordering::Relaxed);
-        let (appended, committed) = (time(&place.appended), time(&place.committed));
+        let (appended, committed) = (time(&slot.appended), time(&slot.committed));
         if committed < appended {
             return None;
         }
-        let durable = time(&place.durable);
+        let durable = time(&slot.durable);
         let logged = if durable < appended { committed } else { durable.min(committed) };
-        Some(Stops {
+        Some(StageTimes {
             queue: Now(appended).since(awaited.since),
             log: Now(logged).since(Now(appended)),
             quorum: Now(committed).since(Now(logged)),
         })
     }
 
-    fn place(&self, index: Index) -> &Place {
-        &self.places[(index % PLACES) as usize]
+    fn slot(&self, index: Index) -> &EntryTimes {
+        &self.slots[(index % RING_SLOTS) as usize]
     }
 }
 
 /// The latest entries of `first..=last`, at most as many as the ring has slots.
 fn newest(first: Index, last: Index) -> std::ops::RangeInclusive<Index> {
-    first.max((last + 1).saturating_sub(PLACES))..=last
+    first.max((last + 1).saturating_sub(RING_SLOTS))..=last
 }
 
 #[cfg(test)]

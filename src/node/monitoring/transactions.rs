@@ -20,10 +20,10 @@ const SLOW_MAX: usize = 1_024;
 
 /// The statistics of a node's transactions.
 #[derive(Default)]
-pub struct Transactions(Mutex<State>);
+pub struct Transactions(Mutex<TransactionStats>);
 
 #[derive(Default)]
-struct State {
+struct TransactionStats {
     sums: TransactionSums,
     next_id: i64,
     /// The newest first. Fast transactions have their own list, so that they displace no slow one.

@@ -29,7 +29,10 @@ const THREADS_MIN: usize = 96;
 
 /// The lower of `ulimit -v` and `ulimit -d`, in bytes.
 pub fn limit() -> Option<u64> {
-    [Resource::As, Resource::Data].into_iter().filter_map(|it| getrlimit(it).current).min()
+    [Resource::As, Resource::Data]
+        .into_iter()
+        .filter_map(|resource| getrlimit(resource).current)
+        .min()
 }
 
 /// True if the process has started with one of the limits.

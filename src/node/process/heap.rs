@@ -45,7 +45,7 @@ pub fn arena_reserve() -> String {
 /// Configures mimalloc, and gives it an arena if the process has none. Call it before any thread.
 pub fn prepare() {
     nodesync_store::set_allocator_purge(purge);
-    if [Resource::Data, Resource::As].iter().any(|it| getrlimit(*it).current.is_some()) {
+    if [Resource::Data, Resource::As].iter().any(|limit| getrlimit(*limit).current.is_some()) {
         // A block that may be remapped keeps all its addresses when it shrinks.
         mimalloc::option_set(sys::mi_option_remap_threshold, 0);
     } else {

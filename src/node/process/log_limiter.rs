@@ -27,13 +27,13 @@ const OTHERS: &str = "Warnings of many kinds";
 
 /// The warnings of a node that may repeat.
 pub struct LogLimiter {
-    folder: Mutex<Folder>,
+    counter: Mutex<RepeatCounter>,
 }
 
 impl LogLimiter {
     /// Creates a limiter that has seen no warning.
     pub fn new() -> LogLimiter {
-        LogLimiter { folder: Mutex::new(Folder::default()) }
+        LogLimiter { counter: Mutex::new(RepeatCounter::default()) }
     }
 
     /// Logs a warning. If the same one was logged shortly before, only counts it.
@@ -47,7 +47,7 @@ impl LogLimiter {
     }
 
     fn note(&self, text: &str, routine: bool) {
-        let said = self.folder.lock().note(Instant::now(), text);
+        let said = self.counter.lock().note(Instant::now(), text);
         if let Some(text) = said {
             log::warn!(target: "NodeSync", routine; "{text}");
         }
@@ -55,16 +55,16 @@ impl LogLimiter {
 
     /// Logs the counts of repetitions that are due. Call this periodically.
     pub fn report(&self) {
-        self.log(|folder| folder.take_due(Instant::now()));
+        self.log(|counter| counter.take_due(Instant::now()));
     }
 
     /// Logs all remaining counts, because the node ends.
     pub fn finish(&self) {
-        self.log(|folder| folder.take_all(Instant::now()));
+        self.log(|counter| counter.take_all(Instant::now()));
     }
 
-    fn log(&self, take: impl FnOnce(&mut Folder) -> Vec<String>) {
-        let lines = take(&mut self.folder.lock());
+    fn log(&self, take: impl FnOnce(&mut RepeatCounter) -> Vec<String>) {
+        let lines = take(&mut self.counter.lock());
         // The warning itself has been logged, so its count is no news.
         lines.iter().for_each(|line| log::warn!(target: "NodeSync", routine = true; "{line}"));
     }
@@ -72,20 +72,20 @@ impl LogLimiter {
 
 /// The lines that were written recently.
 #[derive(Default)]
-struct Folder {
-    lines: HashMap<String, FoldedLine>,
+struct RepeatCounter {
+    lines: HashMap<String, RepeatedLine>,
     /// No report is due before this time.
     due: Option<Instant>,
 }
 
 /// A line, and the number of repetitions since it was last written or reported.
-struct FoldedLine {
+struct RepeatedLine {
     reported: Instant,
     interval: Duration,
     more: u64,
 }
 
-impl FoldedLine {
+impl RepeatedLine {
     fn due(&self) -> Instant {
         self.reported + self.interval
     }
@@ -96,7 +96,7 @@ impl FoldedLine {
     }
 }
 
-impl Folder {
+impl RepeatCounter {
     /// Counts a line. Returns the text to write, if any.
     fn note<'a>(&mut self, now: Instant, text: &'a str) -> Option<&'a str> {
         let text = match self.lines.contains_key(text) || self.lines.len() < LINES_MAX {
@@ -107,7 +107,7 @@ impl Folder {
             line.more += 1;
             return None;
         }
-        let line = FoldedLine { reported: now, interval: INTERVAL_MIN, more: 0 };
+        let line = RepeatedLine { reported: now, interval: INTERVAL_MIN, more: 0 };
         self.due = Some(self.due.map_or(line.due(), |due| due.min(line.due())));
         self.lines.insert(text.to_owned(), line);
         Some(text)
@@ -129,10 +129,10 @@ impl Folder {
             }
             reports.push(line.report(text, now));
             let interval = (line.interval * 2).min(INTERVAL_MAX);
-            *line = FoldedLine { reported: now, interval, more: 0 };
+            *line = RepeatedLine { reported: now, interval, more: 0 };
             true
         });
-        self.due = self.lines.values().map(FoldedLine::due).min();
+        self.due = self.lines.values().map(RepeatedLine::due).min();
         reports.sort();
         reports
     }
@@ -170,58 +170,58 @@ mod tests {
 
     #[test]
     fn a_repeated_line_is_written_once_and_then_counted_ever_more_rarely() {
-        let (mut folder, start) = (Folder::default(), Instant::now());
-        assert_eq!(folder.note(start, "refused"), Some("refused"));
+        let (mut counter, start) = (RepeatCounter::default(), Instant::now());
+        assert_eq!(counter.note(start, "refused"), Some("refused"));
         for _ in 0..5_310 {
-            assert_eq!(folder.note(start + seconds(1), "refused"), None);
+            assert_eq!(counter.note(start + seconds(1), "refused"), None);
         }
-        assert!(folder.take_due(start + seconds(9)).is_empty());
-        let reports = folder.take_due(start + seconds(10));
+        assert!(counter.take_due(start + seconds(9)).is_empty());
+        let reports = counter.take_due(start + seconds(10));
         assert_eq!(reports, ["… 5,310 more of this in the last 10 s: refused"]);
         // Five times a second for a day.
         let mut written = 0;
         for second in 11..86_400 {
             let now = start + seconds(second);
-            assert!((0..5).all(|_| folder.note(now, "refused").is_none()));
-            written += folder.take_due(now).len();
+            assert!((0..5).all(|_| counter.note(now, "refused").is_none()));
+            written += counter.take_due(now).len();
         }
         assert!((130..150).contains(&written), "{written} lines");
     }
 
     #[test]
     fn a_line_that_has_not_come_for_a_while_is_written_again() {
-        let (mut folder, start) = (Folder::default(), Instant::now());
-        folder.note(start, "refused");
-        folder.note(start + seconds(2), "refused");
-        assert_eq!(folder.note(start + seconds(2), "another"), Some("another"));
-        assert_eq!(folder.take_due(start + seconds(12)).len(), 1);
+        let (mut counter, start) = (RepeatCounter::default(), Instant::now());
+        counter.note(start, "refused");
+        counter.note(start + seconds(2), "refused");
+        assert_eq!(counter.note(start + seconds(2), "another"), Some("another"));
+        assert_eq!(counter.take_due(start + seconds(12)).len(), 1);
         // Reported at 12, then silent for twice ten seconds.
-        assert!(folder.take_due(start + seconds(31)).is_empty());
-        assert_eq!(folder.note(start + seconds(31), "another"), Some("another"));
-        assert!(folder.take_due(start + seconds(32)).is_empty());
-        assert_eq!(folder.note(start + seconds(32), "refused"), Some("refused"));
+        assert!(counter.take_due(start + seconds(31)).is_empty());
+        assert_eq!(counter.note(start + seconds(31), "another"), Some("another"));
+        assert!(counter.take_due(start + seconds(32)).is_empty());
+        assert_eq!(counter.note(start + seconds(32), "refused"), Some("refused"));
     }
 
     #[test]
     fn lines_that_differ_each_time_are_counted_together() {
-        let (mut folder, start) = (Folder::default(), Instant::now());
+        let (mut counter, start) = (RepeatCounter::default(), Instant::now());
         let written: Vec<String> = (0..100_000)
-            .filter_map(|n| folder.note(start, &format!("line {n}")).map(str::to_owned))
+            .filter_map(|n| counter.note(start, &format!("line {n}")).map(str::to_owned))
             .collect();
         assert_eq!(written.len(), LINES_MAX + 1);
         assert_eq!(written.last().map(String::as_str), Some(OTHERS));
-        assert_eq!(folder.lines.len(), LINES_MAX + 1);
-        let reports = folder.take_due(start + seconds(10));
+        assert_eq!(counter.lines.len(), LINES_MAX + 1);
+        let reports = counter.take_due(start + seconds(10));
         assert_eq!(reports, ["… 99,935 more of this in the last 10 s: Warnings of many kinds"]);
     }
 
     #[test]
     fn the_end_tells_what_is_counted() {
-        let (mut folder, start) = (Folder::default(), Instant::now());
-        folder.note(start, "once");
-        (0..3).for_each(|_| _ = folder.note(start, "thrice"));
-        let reports = folder.take_all(start + seconds(2));
+        let (mut counter, start) = (RepeatCounter::default(), Instant::now());
+        counter.note(start, "once");
+        (0..3).for_each(|_| _ = counter.note(start, "thrice"));
+        let reports = counter.take_all(start + seconds(2));
         assert_eq!(reports, ["… 2 more of this in the last 2 s: thrice"]);
-        assert!(folder.take_all(start).is_empty());
+        assert!(counter.take_all(start).is_empty());
     }
 }

@@ -120,7 +120,9 @@ impl Log {
     /// read.
     pub fn end(self, last: Option<&str>) {
         // `last` is the cause of the end. It is never dropped, even if the queue is full.
-        last.into_iter().for_each(|text| self.queue.put(self.queue.style.last_line(text)));
+        if let Some(text) = last {
+            self.queue.put(self.queue.style.last_line(text));
+        }
         self.queue.wait_until_written(FLUSH_MAX);
         // Also write to standard error, so that the operator sees the cause without opening the
         // file.
@@ -174,10 +176,10 @@ impl LogStyle {
     }
 
     fn object(&self, record: &Record<'_>, tag: &str, time: String) -> String {
-        let mut facts = Facts(Map::new());
+        let mut fields = JsonFields(Map::new());
         // This fails only if the visitor fails, and ours does not.
-        let _ = record.key_values().visit(&mut facts);
-        let Facts(mut object) = facts;
+        let _ = record.key_values().visit(&mut fields);
+        let JsonFields(mut object) = fields;
         object.remove(ROUTINE_KEY);
         object.insert("time".into(), time.into());
         object.insert("level".into(), record.level().as_str().to_ascii_lowercase().into());
@@ -211,9 +213,9 @@ fn is_routine(record: &Record<'_>) -> bool {
 }
 
 /// Collects the keys and values of a record. Numbers stay numbers.
-struct Facts(Map<String, Value>);
+struct JsonFields(Map<String, Value>);
 
-impl<'a> VisitSource<'a> for Facts {
+impl<'a> VisitSource<'a> for JsonFields {
     fn visit_pair(&mut self, key: Key<'a>, value: kv::Value<'a>) -> Result<(), kv::Error> {
         let value = match value.to_borrowed_str() {
             Some(text) => text.into(),

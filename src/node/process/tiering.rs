@@ -63,6 +63,9 @@ mod tests {
     #[test]
     fn further_value_files_stay_open_only_with_descriptors_that_no_client_needs() {
         let limits = [None, Some(1_024), Some(10_400), Some(14_000), Some(524_288)];
-        assert_eq!(limits.map(|it| open_files_within(it, 10_000)), [128, 128, 128, 1_000, 4_096]);
+        assert_eq!(
+            limits.map(|limit| open_files_within(limit, 10_000)),
+            [128, 128, 128, 1_000, 4_096]
+        );
     }
 }

@@ -43,10 +43,10 @@ use smallvec::SmallVec;
 
 use super::queues::{ApplyJob, Queues, WalWork};
 use crate::clients::caches::Caches;
-use crate::clients::pops::Pops;
+use crate::clients::pops::BlockedClients;
 use crate::clients::waits::Waits;
 use crate::links::link::{LinkNote, PeerLink};
-use crate::monitoring::events::{self, Journal};
+use crate::monitoring::events::{self, EventReporter};
 use crate::monitoring::stages::Stages;
 use crate::monitoring::timeline::Timeline;
 use crate::process::files::FileLogReader;
@@ -72,9 +72,9 @@ pub struct Core {
     /// The clients that wait for an event.
     pub waits: Arc<Waits>,
     /// The clients that are blocked in BLPOP and similar commands.
-    pub pops: Arc<Pops>,
+    pub pops: Arc<BlockedClients>,
     /// The events of the replica, for the log and for watchers.
-    pub journal: Journal,
+    pub journal: EventReporter,
     /// The duration of each stage of strong writes.
     pub stages: Stages,
     /// The time of each stage of the latest entries.
@@ -107,9 +107,9 @@ pub struct Core {
 type PeerIds = SmallVec<[NodeId; 8]>;
 
 /// Routes the effects of one turn into the queues, and notes the links that got messages.
-struct Turn<'a> {
+struct EffectRouter<'a> {
     queues: &'a Queues,
-    journal: &'a Journal,
+    journal: &'a EventReporter,
     now: Now,
     /// The links that this thread flushes after the turn.
     links: PeerIds,
@@ -117,7 +117,7 @@ struct Turn<'a> {
     links_gather: bool,
 }
 
-impl Turn<'_> {
+impl EffectRouter<'_> {
     fn flush_later(&mut self, peer: NodeId) {
         if !self.links.contains(&peer) {
             self.links.push(peer);
@@ -139,7 +139,7 @@ struct RestOfTurn {
 
 // A send to a thread that has ended is dropped. That is safe, because the node is stopping
 // (`queues.rs`).
-impl Outside for Turn<'_> {
+impl Outside for EffectRouter<'_> {
     fn persist(&mut self, records: Vec<WalRecord>, after: Vec<Envelope>, job: JobNo) {
         let _ = self.queues.wal.send(WalWork::Job { records, after, job, at: self.now });
     }
@@ -191,8 +191,8 @@ impl Core {
             store,
             caches,
             waits: Arc::default(),
-            pops: Arc::new(Pops::new(clock)),
-            journal: Journal::default(),
+            pops: Arc::new(BlockedClients::new(clock)),
+            journal: EventReporter::default(),
             stages: Stages::default(),
             timeline: Timeline::default(),
             stop,
@@ -242,9 +242,9 @@ impl Core {
         (result, RestOfTurn { links: turn.links, after, term, held, has_progress })
     }
 
-    fn begin_turn(&self, now: Now, links_gather: bool) -> Turn<'_> {
+    fn begin_turn(&self, now: Now, links_gather: bool) -> EffectRouter<'_> {
         let Core { queues, journal, .. } = self;
-        Turn { queues, journal, now, links: PeerIds::new(), links_gather }
+        EffectRouter { queues, journal, now, links: PeerIds::new(), links_gather }
     }
 
     /// The part of a turn that needs no lock.

@@ -38,14 +38,18 @@ impl PeerSecrets {
     /// Loads the secrets at the start of a node. The caller must hold the data directory's lock.
     pub fn open(config: &Config) -> PeerSecrets {
         let (mut valid, record) = (PeerSecrets::given(config), config.dir.join(RECORD));
-        let recorded = std::fs::read(&record).ok().and_then(|it| Vec::from_bytes(&it).ok());
+        let recorded = std::fs::read(&record).ok().and_then(|bytes| Vec::from_bytes(&bytes).ok());
         let recorded: Vec<Secret> = recorded.unwrap_or_default();
         let file = config.peer_secret_file.clone().map(Mutex::new);
         // The node that loads a dump has a random password, and no peers.
         let is_private = matches!(config.process.preload_phase, Some(PreloadPhase::Loading));
         if file.is_none() && !is_private {
-            valid =
-                recorded.iter().filter(|it| !valid.contains(it)).chain(&valid).copied().collect();
+            valid = recorded
+                .iter()
+                .filter(|former| !valid.contains(former))
+                .chain(&valid)
+                .copied()
+                .collect();
         }
         let revision = AtomicU64::new(0);
         let secrets = PeerSecrets { valid: RwLock::new(valid), revision, file, record };
@@ -110,7 +114,7 @@ impl PeerSecrets {
     /// The secrets that the next start must know. The empty secret is left out: a node that gets
     /// its first password must not go on accepting everybody as a peer.
     fn to_record(&self) -> Vec<Secret> {
-        let is_password = |it: &Secret| self.file.is_none() && *it != Secret::from("");
+        let is_password = |secret: &Secret| self.file.is_none() && *secret != Secret::from("");
         self.list().into_iter().filter(is_password).collect()
     }
 

@@ -23,7 +23,7 @@ const THREADS_MAX: usize = 16;
 const LONG_THREADS_MAX: usize = THREADS_MAX / 2;
 
 /// Tells the owner of a job that the result is ready.
-pub type Wake = Box<dyn FnOnce() + Send>;
+pub type JobCallback = Box<dyn FnOnce() + Send>;
 
 /// Starts the thread with this number, which calls [`Readers::run`].
 pub type Spawn = Box<dyn Fn(usize) -> Option<JoinHandle<()>> + Send + Sync>;
@@ -39,8 +39,8 @@ pub struct Readers {
 
 #[derive(Default)]
 struct ReaderQueue {
-    short: VecDeque<(ReaderJob, Wake)>,
-    long: VecDeque<(ReaderJob, Wake)>,
+    short: VecDeque<(ReaderJob, JobCallback)>,
+    long: VecDeque<(ReaderJob, JobCallback)>,
     /// The number of running jobs.
     running: usize,
     /// The number of long jobs among `running`.
@@ -58,13 +58,13 @@ impl Readers {
     }
 
     /// Queues a job and wakes a thread for it. Without any thread, the caller runs the job.
-    pub fn submit(&self, job: ReaderJob, wake: Wake) {
+    pub fn submit(&self, job: ReaderJob, wake: JobCallback) {
         self.stage(job, wake);
         self.call();
     }
 
     /// Queues a job, and wakes no thread. The caller must use [`Readers::call`] before it sleeps.
-    pub fn stage(&self, job: ReaderJob, wake: Wake) {
+    pub fn stage(&self, job: ReaderJob, wake: JobCallback) {
         let mut queue = self.queue.lock();
         if queue.handles.is_empty() {
             self.start_thread(&mut queue);
@@ -150,7 +150,7 @@ impl Readers {
         }
     }
 
-    fn finish(&self, job: ReaderJob, wake: Wake) {
+    fn finish(&self, job: ReaderJob, wake: JobCallback) {
         if job.run(&self.store) {
             wake();
         }
@@ -178,7 +178,8 @@ mod tests {
     fn one_call_gives_each_staged_job_a_thread() {
         let readers = Arc::new_cyclic(|readers: &Weak<Readers>| {
             let readers = readers.clone();
-            let spawn = move |_: usize| readers.upgrade().map(|it| thread::spawn(move || it.run()));
+            let spawn =
+                move |_: usize| readers.upgrade().map(|pool| thread::spawn(move || pool.run()));
             Readers::new(Writer::new().store(), Box::new(spawn))
         });
         let (done, ended) = crossbeam_channel::unbounded();

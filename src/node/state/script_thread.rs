@@ -120,7 +120,7 @@ impl Mail for ScriptMail {
 impl Delegate for Mailbox<ScriptMail, Condvar> {
     fn accept(&self, arrived: Now, proposal: Proposal) {
         // The replica returns a proposal that no thread runs.
-        let _ = self.try_post(proposal, |mail, it| mail.delegated_rounds.push((arrived, it)));
+        let _ = self.try_post(proposal, |mail, round| mail.delegated_rounds.push((arrived, round)));
     }
 }
 
@@ -145,7 +145,7 @@ impl ScriptThread {
     /// Queues one speculative run of a transaction across groups. If the node is stopping, the
     /// thread `groups` answers the transaction's clients.
     pub fn speculate(&self, ticket: Ticket, speculation: Box<Speculation>) {
-        let add = |mail: &mut ScriptMail, it| mail.speculations.push((ticket, it));
+        let add = |mail: &mut ScriptMail, run| mail.speculations.push((ticket, run));
         let _ = self.mailbox.try_stage(speculation, add);
     }
 

@@ -61,19 +61,19 @@ impl Wake for Condvar {
 /// Mail of the kind `M`, for an owner that `W` wakes.
 #[derive(Default)]
 pub struct Mailbox<M, W> {
-    state: Mutex<State<M>>,
+    state: Mutex<MailboxState<M>>,
     waker: W,
 }
 
 #[derive(Default)]
-struct State<M> {
+struct MailboxState<M> {
     mail: M,
     /// True while the owner sleeps, or is about to, and no thread has begun to wake it.
     is_asleep: bool,
     is_closed: bool,
 }
 
-impl<M: Mail> State<M> {
+impl<M: Mail> MailboxState<M> {
     /// True if the caller has to wake the owner. Later callers need not.
     fn claim_wake(&mut self) -> bool {
         self.is_asleep && self.mail.has_work() && mem::take(&mut self.is_asleep)

@@ -4,9 +4,9 @@
 use std::sync::Arc;
 use std::task::{Wake, Waker};
 
-struct Function<F>(F);
+struct FnWaker<F>(F);
 
-impl<F: Fn()> Wake for Function<F> {
+impl<F: Fn()> Wake for FnWaker<F> {
     fn wake(self: Arc<Self>) {
         (self.0)();
     }
@@ -14,5 +14,5 @@ impl<F: Fn()> Wake for Function<F> {
 
 /// A waker that calls `wake`. Any thread that frees memory may run it, so it must not block.
 pub fn waker(wake: impl Fn() + Send + Sync + 'static) -> Waker {
-    Arc::new(Function(wake)).into()
+    Arc::new(FnWaker(wake)).into()
 }

@@ -49,11 +49,11 @@ pub fn write(kind: u8, content: &[u8], out: &mut Vec<u8>) {
 
 /// Reads the frames of a client.
 #[derive(Default)]
-pub struct Frames {
+pub struct WebSocketDecoder {
     /// The bytes of a frame header that is not complete yet.
     head: Vec<u8>,
     /// The frame whose content is arriving.
-    frame: Option<Frame>,
+    frame: Option<FrameHeader>,
     /// The content of the current control frame.
     control: Vec<u8>,
     /// True between the first and the last frame of a message.
@@ -62,14 +62,14 @@ pub struct Frames {
     pub ping: Option<Vec<u8>>,
 }
 
-struct Frame {
+struct FrameHeader {
     kind: u8,
     /// The mask, rotated so that it begins at the next byte.
     mask: [u8; 4],
     bytes_left: usize,
 }
 
-impl Frames {
+impl WebSocketDecoder {
     /// Decodes these bytes, and appends the payload of their data frames to `content`.
     ///
     /// # Errors
@@ -101,7 +101,7 @@ impl Frames {
     }
 
     /// The frame that `head` begins (§5.2). `None` if the head is not complete.
-    fn take_head(&mut self) -> Result<Option<Frame>, End> {
+    fn take_head(&mut self) -> Result<Option<FrameHeader>, End> {
         let [first, second, ref rest @ ..] = self.head[..] else { return Ok(None) };
         // §5.1: a client masks every frame.
         let short_len = second.checked_sub(HIGH_BIT).ok_or(End::Invalid)?;
@@ -129,7 +129,7 @@ impl Frames {
             return Err(End::TooLong);
         }
         self.head.clear();
-        Ok(Some(Frame { kind, mask, bytes_left: len as usize }))
+        Ok(Some(FrameHeader { kind, mask, bytes_left: len as usize }))
     }
 }
 
@@ -157,7 +157,7 @@ mod tests {
         let mut stream = parts.map(|(first, content)| masked(first, content)).concat();
         stream.extend(masked(0x82, &long[300..]));
         for step in [1, 3, 7, 4096, stream.len()] {
-            let (mut frames, mut content) = (Frames::default(), Vec::new());
+            let (mut frames, mut content) = (WebSocketDecoder::default(), Vec::new());
             stream.chunks(step).for_each(|bytes| frames.read(bytes, &mut content).unwrap());
             assert!(content == long, "in steps of {step}");
             assert_eq!(frames.ping.as_deref(), Some(&b"ping"[..]));
@@ -178,7 +178,11 @@ mod tests {
             ([&[0x82][..], &[0xff; 13]].concat(), End::TooLong),
         ] {
             let mut content = Vec::new();
-            assert_eq!(Frames::default().read(&bytes, &mut content), Err(end), "{bytes:?}");
+            assert_eq!(
+                WebSocketDecoder::default().read(&bytes, &mut content),
+                Err(end),
+                "{bytes:?}"
+            );
             assert!(content.is_empty());
         }
     }

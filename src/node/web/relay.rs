@@ -12,7 +12,7 @@ use nodesync_client::tls::Wire;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::io::Errno;
 
-use super::frames::{self, BINARY, End, Frames, PONG};
+use super::frames::{self, BINARY, End, PONG, WebSocketDecoder};
 use super::relayed::Relayed;
 use crate::clients::strangers::{LOGIN_TIMEOUT, Stranger};
 
@@ -38,7 +38,7 @@ pub fn run(
     first: Vec<u8>,
     stranger: &mut Option<Stranger>,
 ) -> io::Result<()> {
-    let (frames, buffer) = (Frames::default(), vec![0; READ_BYTES]);
+    let (frames, buffer) = (WebSocketDecoder::default(), vec![0; READ_BYTES]);
     let (requests, replies) = (first, Vec::new());
     let mut relay = Relay { wire, session, frames, buffer, requests, replies, has_ended: false };
     let login_by = Instant::now() + LOGIN_TIMEOUT;
@@ -61,7 +61,7 @@ pub fn run(
 struct Relay<'a> {
     wire: Wire<'a, TcpStream>,
     session: &'a Relayed,
-    frames: Frames,
+    frames: WebSocketDecoder,
     buffer: Vec<u8>,
     /// Bytes on their way to the session.
     requests: Vec<u8>,

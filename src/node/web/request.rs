@@ -77,14 +77,14 @@ pub fn parse(bytes: &[u8]) -> Result<Option<(Request, usize)>, Refusal> {
         }
         _ => return Err(refusal("501 Not Implemented", "only GET and HEAD are supported\n")),
     }
-    let is_newest = head.version == Some(1);
-    check_body(head.headers, is_newest)?;
-    let host = host(head.headers, is_newest)?;
-    let (host, target) = place(host, target)?;
+    let is_http_1_1 = head.version == Some(1);
+    check_body(head.headers, is_http_1_1)?;
+    let host = host(head.headers, is_http_1_1)?;
+    let (host, target) = split_target(host, target)?;
     let header = |name: &str| values(head.headers, name).next();
     let connection = text(header("connection")).to_ascii_lowercase();
     // RFC 6455 §4.2.1.
-    let is_socket = (method == "GET" && is_newest && connection.contains("upgrade"))
+    let is_socket = (method == "GET" && is_http_1_1 && connection.contains("upgrade"))
         && text(header("upgrade")).eq_ignore_ascii_case("websocket")
         && text(header("sec-websocket-version")) == "13";
     let (path, query) = target.split_once('?').unwrap_or((target, ""));
@@ -92,7 +92,7 @@ pub fn parse(bytes: &[u8]) -> Result<Option<(Request, usize)>, Refusal> {
         path: if path.is_empty() { "/".into() } else { path.to_owned() },
         query: query.split('&').filter(|part| !part.is_empty()).map(str::to_owned).collect(),
         is_head: method == "HEAD",
-        keeps_alive: is_newest && !connection.contains("close"),
+        keeps_alive: is_http_1_1 && !connection.contains("close"),
         login: header("authorization").and_then(login),
         origin: header("origin").map(|origin| text(Some(origin))),
         host: host_of(host).to_owned(),
@@ -130,7 +130,7 @@ fn text(value: Option<&[u8]>) -> String {
 
 /// Refuses a body, which would be read as the next request, and any head that leaves its length
 /// unclear (RFC 9112 §6.3).
-fn check_body(headers: &[Header<'_>], is_newest: bool) -> Result<(), Refusal> {
+fn check_body(headers: &[Header<'_>], is_http_1_1: bool) -> Result<(), Refusal> {
     const TOO_LARGE: Refusal = refusal("413 Content Too Large", "a request must not have a body\n");
     const LENGTH: Refusal = bad("Content-Length must be one number\n");
     let mut length = None;
@@ -147,7 +147,7 @@ fn check_body(headers: &[Header<'_>], is_newest: bool) -> Result<(), Refusal> {
     let codings = codings.collect::<Vec<_>>().join(",").to_ascii_lowercase();
     if values(headers, "transfer-encoding").next().is_some() {
         // §6.1: an intermediary may not have understood the transfer coding.
-        if length.is_some() || !is_newest {
+        if length.is_some() || !is_http_1_1 {
             return Err(bad("Transfer-Encoding does not go with Content-Length or HTTP/1.0\n"));
         }
         if codings.rsplit(',').next().map(str::trim) != Some("chunked") {
@@ -159,11 +159,11 @@ fn check_body(headers: &[Header<'_>], is_newest: bool) -> Result<(), Refusal> {
 }
 
 /// The header `Host`: exactly one in HTTP/1.1, and at most one in HTTP/1.0 (§3.2).
-fn host<'a>(headers: &[Header<'a>], is_newest: bool) -> Result<&'a str, Refusal> {
+fn host<'a>(headers: &[Header<'a>], is_http_1_1: bool) -> Result<&'a str, Refusal> {
     let mut hosts = values(headers, "host");
     match (hosts.next(), hosts.next()) {
         (Some(host), None) => valid_host(host),
-        (None, _) if !is_newest => Ok(""),
+        (None, _) if !is_http_1_1 => Ok(""),
         (None, _) => Err(bad("HTTP/1.1 needs a Host header\n")),
         (Some(_), Some(_)) => Err(bad("there is more than one Host header\n")),
     }
@@ -178,7 +178,7 @@ fn valid_host(host: &[u8]) -> Result<&str, Refusal> {
 
 /// The host and the path of the target. If the target contains a host, that replaces the header
 /// `Host` (§3.2.2).
-fn place<'a>(host: &'a str, target: &'a str) -> Result<(&'a str, &'a str), Refusal> {
+fn split_target<'a>(host: &'a str, target: &'a str) -> Result<(&'a str, &'a str), Refusal> {
     if target.starts_with('/') {
         return Ok((host, target));
     }

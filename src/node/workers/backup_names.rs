@@ -44,7 +44,7 @@ impl BackupNames {
     }
 
     fn node_part(&self) -> String {
-        let group = self.group.map(|it| format!("-group{it}")).unwrap_or_default();
+        let group = self.group.map(|id| format!("-group{id}")).unwrap_or_default();
         format!("-{}{group}.backup", self.node)
     }
 
@@ -82,7 +82,8 @@ pub fn series_of(name: &str) -> Option<&str> {
 /// least `every`.
 pub fn has_ended(series: &[Object], own: &[Object], every: Duration, now: UnixTime) -> bool {
     let Some((last, earlier)) = series.split_last() else { return true };
-    let gap_ms = earlier.last().map_or(0, |it| last.modified.0.saturating_sub(it.modified.0));
+    let gap_ms =
+        earlier.last().map_or(0, |previous| last.modified.0.saturating_sub(previous.modified.0));
     let is_silent = now.0 > last.modified.0 + 2 * gap_ms.max(every.as_millis() as u64);
     is_silent && own.first().is_none_or(|first| last.name < first.name)
 }

@@ -27,7 +27,7 @@ pub fn data_dir(working_dir: &Path, port: u16) -> PathBuf {
 /// A warning if the new directory `dir` has a sibling for another port. Redis would keep its data
 /// when its port changes.
 pub fn other_ports(dir: &Path) -> Option<String> {
-    let parent = dir.parent().filter(|it| it.ends_with(DATA_DIRS) && !dir.exists())?;
+    let parent = dir.parent().filter(|path| path.ends_with(DATA_DIRS) && !dir.exists())?;
     let other = parent.read_dir().ok()?.flatten().next()?.path();
     Some(format!("{} is new: {} has the data of another port", dir.display(), other.display()))
 }

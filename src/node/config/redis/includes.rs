@@ -16,7 +16,7 @@ const FILES_MAX: usize = 256;
 
 /// All directives in the order in which Redis applies them.
 #[derive(Default)]
-pub struct Reader {
+pub struct ConfReader {
     pub directives: Vec<Directive>,
     pub problems: Vec<String>,
     /// The working directory so far. Redis enters each `dir` at once, so a later `include` is
@@ -29,7 +29,7 @@ pub struct Reader {
     pub files: Vec<PathBuf>,
 }
 
-impl Reader {
+impl ConfReader {
     /// Adds the lines of a file.
     pub fn read(&mut self, file: &Path) -> Result<(), String> {
         let name = file.display();

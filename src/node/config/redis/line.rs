@@ -37,7 +37,7 @@ pub fn words(name: &str, values: &[String]) -> Vec<String> {
 
 /// A node's command line under construction. The sources are added in the order of their
 /// precedence.
-pub struct Line {
+pub struct CommandLineBuilder {
     /// The parser, without the variables that it has refused.
     command: Command,
     completed: Completed,
@@ -46,9 +46,13 @@ pub struct Line {
     may_have_lost_port: bool,
 }
 
-impl Line {
+impl CommandLineBuilder {
     /// Joins the node's `own` words, the directives and the file of `--config`.
-    pub fn new(command: &Command, mut own: Vec<OsString>, translation: &Translation<'_>) -> Line {
+    pub fn new(
+        command: &Command,
+        mut own: Vec<OsString>,
+        translation: &Translation<'_>,
+    ) -> CommandLineBuilder {
         // Like Redis, stay in the foreground under systemd.
         let is_supervised = std::env::var_os("NOTIFY_SOCKET").is_some()
             && ["auto", "systemd"].iter().any(|mode| translation.is("supervised", mode));
@@ -62,7 +66,7 @@ impl Line {
                 Origin::File(..) => from_files.push((&**name, values.clone(), origin.to_string())),
             }
         }
-        let mut line = Line {
+        let mut line = CommandLineBuilder {
             command: command.clone(),
             completed: Completed { words: own, ..Completed::default() },
             problems: Problems(translation.problems.clone()),
@@ -111,7 +115,8 @@ impl Line {
             self.completed.words.drain(range);
             let Completed { origins, file, from_file, .. } = &self.completed;
             let file = file.as_ref().filter(|_| from_file.contains(&name));
-            let origin = origins.get(&name).cloned().or(file.map(|it| it.display().to_string()));
+            let origin =
+                origins.get(&name).cloned().or(file.map(|path| path.display().to_string()));
             return Some(origin.map(|origin| origin + ": ").unwrap_or_default() + &problem);
         }
         let variable = settings(&self.command).find(|arg| file::name(arg) == name)?.get_env()?;
@@ -170,7 +175,7 @@ impl Line {
         self.add(added.collect());
     }
 
-    /// The settings so far. `None` after a mistake, which [`Line::check`] reports.
+    /// The settings so far. `None` after a mistake, which [`CommandLineBuilder::check`] reports.
     fn args(&self) -> Option<NodeArgs> {
         match self.parse(self.command.clone()) {
             // The parser has read all words before it misses a flag.
@@ -269,9 +274,9 @@ impl Line {
         let Some(args) = args else { return };
         let has_secret = args.has_password() || args.peer_secrets.peer_secret_file.is_some();
         let is_local =
-            args.bind.is_loopback() && args.bind_also.iter().all(|it| it.ip.is_loopback());
+            args.bind.is_loopback() && args.bind_also.iter().all(|also| also.ip.is_loopback());
         let is_single = [args.further.tcp, args.further.accept_peers].contains(&Switch::No);
-        let users = ["acl-user", "aclfile"].iter().find_map(|it| translation.settings.get(*it));
+        let users = ["acl-user", "aclfile"].iter().find_map(|name| translation.settings.get(*name));
         if let Some(Setting { origin, .. }) =
             users.filter(|_| !has_secret && !is_local && !is_single)
         {

@@ -36,10 +36,10 @@ use super::file::{self, Completed, complete, settings};
 use super::place::is_file;
 use super::values::BindAddress;
 pub use image::password_variable;
-use includes::Reader;
+use includes::ConfReader;
 pub use input::standard_input;
 pub use line::DEFAULT_ORIGIN;
-use line::{Line, StartCheck};
+use line::{CommandLineBuilder, StartCheck};
 use syntax::{Directive, flag, flag_name, flags, lines};
 use translation::Translation;
 
@@ -75,7 +75,7 @@ pub fn complete_redis<T>(
     if theirs.is_empty() && !stands_in {
         return complete(command, &own);
     }
-    let mut reader = Reader::default();
+    let mut reader = ConfReader::default();
     if has_file && let Err(problem) = reader.read(Path::new(&words[0])) {
         reader.problems.push(problem);
     }
@@ -86,7 +86,7 @@ pub fn complete_redis<T>(
     theirs.into_iter().for_each(|words| reader.add(flag(words)));
     let mut translation = Translation::new(command, &reader.directives);
     translation.problems.splice(0..0, reader.problems);
-    let mut line = Line::new(command, own, &translation);
+    let mut line = CommandLineBuilder::new(command, own, &translation);
     if stands_in {
         line.add_defaults(&translation);
     }
@@ -110,7 +110,8 @@ pub fn translate_redis_conf(command: &Command, text: &[u8]) -> Result<Vec<String
     }
     let mut translation = Translation::new(command, &directives);
     problems.append(&mut translation.problems);
-    let flags = translation.settings.iter().flat_map(|(name, it)| line::words(name, &it.values));
+    let flags =
+        translation.settings.iter().flat_map(|(name, setting)| line::words(name, &setting.values));
     if problems.is_empty() { Ok(flags.collect()) } else { Err(problems) }
 }
 
@@ -142,7 +143,7 @@ fn split<'a>(
         Some("aof-load-truncated" | "tls-protocols") => true,
         Some("latency-tracking-info-percentiles") if has_theirs => true,
         // "--requirepass a --save 1 1" in one word must not become a long password.
-        Some(_) if syntax::flag(&flag[..1]).is_ok_and(|it| it.values.len() > 1) => true,
+        Some(_) if syntax::flag(&flag[..1]).is_ok_and(|parsed| parsed.values.len() > 1) => true,
         Some("port") if names.iter().any(|name| name == "tls-port") => true,
         Some(name) if is_own(name) => false,
         // An unknown name among Redis's flags is reported together with their problems.

@@ -69,7 +69,10 @@ fn flags_after_the_file_win() {
     let file = "port 1\nbind 127.0.0.1 ::1\nreplicaof a 1\nmaxclients 5";
     let flags = ["--port 2", "--bind", "127.0.0.2", "--replicaof", "no", "one", "--peers=h:3"];
     let config = from_file(file, &flags).unwrap();
-    assert_eq!(["port", "bind", "maxclients"].map(|it| get(&config, it)), ["2", "127.0.0.2", "5"]);
+    assert_eq!(
+        ["port", "bind", "maxclients"].map(|name| get(&config, name)),
+        ["2", "127.0.0.2", "5"]
+    );
     assert_eq!(config.peers.len(), 1);
 }
 
@@ -153,7 +156,10 @@ fn assert_hides_nothing(words: &[&str], problems: &[&str]) {
     let error = configured(&[words, &later].concat(), false).unwrap_err();
     let problems = [problems, &["appendonly: ", "maxclients", "--databases must"]].concat();
     assert!(error.contains(&format!("have {} problems", problems.len())), "{words:?}: {error}");
-    assert!(problems.iter().all(|it| error.contains(it)) && !error.contains("hunter"), "{error}");
+    assert!(
+        problems.iter().all(|problem| error.contains(problem)) && !error.contains("hunter"),
+        "{error}"
+    );
 }
 
 #[test]
@@ -207,7 +213,7 @@ fn the_nodes_own_flags_take_lists_as_redis_spells_them() {
     let name = "--latency-tracking-info-percentiles";
     let words = ["7", "--save", "\"\"", "--bind", "127.0.0.1 -::1", name, "1", "2"];
     let (config, _) = configured(&words, false).unwrap();
-    assert_eq!(["bind", &name[2..]].map(|it| get(&config, it)), ["127.0.0.1 -::1", "1 2"]);
+    assert_eq!(["bind", &name[2..]].map(|key| get(&config, key)), ["127.0.0.1 -::1", "1 2"]);
 }
 
 #[test]

@@ -14,7 +14,7 @@ use nodesync_base::types::{hashed_rule, join_host_port};
 use nodesync_protocol::{check_acl_line, parse_bytes, parse_renames};
 
 use super::syntax::{Directive, Origin};
-use crate::config::directives::{self, Rule, rule};
+use crate::config::directives::{self, DirectiveRule, rule};
 use crate::config::file::{self, settings};
 use crate::config::mistakes::number_mistake;
 use crate::config::names::{foreign, nearest};
@@ -76,7 +76,7 @@ pub struct Translation<'a> {
 impl<'a> Translation<'a> {
     /// Translates `directives` into the flags of `node`.
     pub fn new(node: &'a Command, directives: &'a [Directive]) -> Translation<'a> {
-        let dirs = directives.iter().filter(|it| it.name == "dir").flat_map(Directive::value);
+        let dirs = directives.iter().filter(|line| line.name == "dir").flat_map(Directive::value);
         let mut translation = Translation {
             settings: BTreeMap::new(),
             dir: dirs.collect(),
@@ -91,7 +91,7 @@ impl<'a> Translation<'a> {
             let arg = translation.arg(name);
             let is_repeated = REPEATED.contains(&name)
                 || arg.is_some_and(is_list)
-                || matches!(rule(name), Some(Rule::Unnecessary(_)));
+                || matches!(rule(name), Some(DirectiveRule::Unnecessary(_)));
             if !is_repeated && !std::ptr::eq(translation.last[name], directive) {
                 continue;
             }
@@ -145,28 +145,28 @@ impl<'a> Translation<'a> {
         let Directive { name, values, .. } = directive;
         match rule(name) {
             None => self.same_name(directive),
-            Some(Rule::Special(text)) => self.special(directive, text),
-            Some(Rule::Flag(flag)) => self.set(directive, flag, directive.value()?),
-            Some(Rule::Size(flag)) => match parse_bytes(&directive.quantity()?) {
+            Some(DirectiveRule::Special(text)) => self.special(directive, text),
+            Some(DirectiveRule::Flag(flag)) => self.set(directive, flag, directive.value()?),
+            Some(DirectiveRule::Size(flag)) => match parse_bytes(&directive.quantity()?) {
                 Some(bytes) => self.set(directive, flag, &bytes.to_string()),
                 None => Err("expected a size such as 100mb or 2gb".into()),
             },
-            Some(Rule::Path) if directive.value()?.is_empty() => Ok(()),
-            Some(Rule::Path) => {
+            Some(DirectiveRule::Path) if directive.value()?.is_empty() => Ok(()),
+            Some(DirectiveRule::Path) => {
                 let path = self.dir.join(directive.value()?);
                 self.set(directive, name, &path.to_string_lossy())
             }
-            Some(Rule::Unnecessary(reason)) => {
+            Some(DirectiveRule::Unnecessary(reason)) => {
                 check_unnecessary(directive)?;
                 self.skip(directive, reason)
             }
-            Some(Rule::Only(allowed, advice)) => {
+            Some(DirectiveRule::Only(allowed, advice)) => {
                 if allowed.split('|').any(|value| value.eq_ignore_ascii_case(&values.join(" "))) {
                     return self.skip(directive, "a node always behaves like this");
                 }
                 Err(format!("remove it: {advice}"))
             }
-            Some(Rule::Refused(advice)) => Err(format!("remove it: {advice}")),
+            Some(DirectiveRule::Refused(advice)) => Err(format!("remove it: {advice}")),
         }
     }
 
@@ -211,7 +211,7 @@ impl<'a> Translation<'a> {
         }
     }
 
-    /// Translates a directive of [`Rule::Special`], whose text is `how`.
+    /// Translates a directive of [`DirectiveRule::Special`], whose text is `how`.
     fn special(&mut self, directive: &Directive, how: &'static str) -> Result<(), String> {
         let name = &*directive.name;
         match name {
@@ -220,7 +220,7 @@ impl<'a> Translation<'a> {
                 Ok(Some(file)) if BUILT_IN.contains(&file) => self.skip(directive, how),
                 _ => Err(format!("a node takes no other modules, and no arguments: {how}")),
             },
-            "supervised" if ["no", "auto", "systemd"].iter().any(|it| self.is(name, it)) => {
+            "supervised" if ["no", "auto", "systemd"].iter().any(|mode| self.is(name, mode)) => {
                 self.skip(directive, how)
             }
             "supervised" => Err("expected no, auto or systemd".into()),
@@ -261,7 +261,7 @@ impl<'a> Translation<'a> {
         let words = directive.values.iter().flat_map(|value| value.split_whitespace());
         let mut addresses = words.map(str::parse).collect::<Result<Vec<BindAddress>, _>>()?;
         // The node announces its first address, which should be one that other machines reach.
-        addresses.sort_by_key(|it| (it.is_optional, it.ip.is_loopback(), it.ip.is_ipv6()));
+        addresses.sort_by_key(|bind| (bind.is_optional, bind.ip.is_loopback(), bind.ip.is_ipv6()));
         let (first, others) = addresses.split_first().ok_or("it needs an address")?;
         if others.is_empty() && first.ip.is_ipv6() && first.ip.is_unspecified() {
             return Err("by itself `::` would include IPv4: add `127.0.0.1` or `*`".into());
@@ -273,8 +273,9 @@ impl<'a> Translation<'a> {
     /// Makes one address of all directives that announce a host or a port.
     fn announce(&mut self, directive: &Directive) -> Result<(), String> {
         directive.value()?;
-        let of =
-            |part: &str| ["cluster", "replica", "slave"].map(|it| format!("{it}-announce-{part}"));
+        let of = |part: &str| {
+            ["cluster", "replica", "slave"].map(|prefix| format!("{prefix}-announce-{part}"))
+        };
         let ip = of("ip").iter().find_map(|name| self.value(name));
         let name = self.value("cluster-announce-hostname");
         let prefers_name = self.is("cluster-preferred-endpoint-type", "hostname");
@@ -342,7 +343,7 @@ fn check_unnecessary(directive: &Directive) -> Result<(), String> {
     }
     if directive.name == "save" {
         // Without a shell, the quotes of `--save ""` arrive too.
-        if !words.all(|word| word.chars().all(|it| matches!(it, '0'..='9' | '"' | '\''))) {
+        if !words.all(|word| word.chars().all(|c| matches!(c, '0'..='9' | '"' | '\''))) {
             return Err("expected numbers, or \"\"".into());
         }
     } else if !LISTS.contains(&&*directive.name) {

@@ -55,7 +55,8 @@ pub fn enter(
     retry(|attempt| {
         // A user who may join need not have the right to list the members.
         let members = requests.members(at).unwrap_or_default();
-        let (own, peers): (Vec<_>, Vec<_>) = members.into_iter().partition(|it| it.id == config.id);
+        let (own, peers): (Vec<_>, Vec<_>) =
+            members.into_iter().partition(|member| member.id == config.id);
         // The address must match too: otherwise this node would displace a live member with the
         // same id.
         if let [listed] = &own[..]

@@ -64,8 +64,9 @@ impl Requests<'_> {
             let listed: PeerAddress = str::from_utf8(address).ok()?.parse().ok()?;
             // Until a peer has called it, the asked node knows itself only by its `--bind`.
             let address = listed.address();
-            let is_asked = address.parse().is_ok_and(|it: SocketAddr| it.ip().is_unspecified())
-                || is_same_place(&address, &at.address());
+            let is_asked =
+                address.parse().is_ok_and(|socket: SocketAddr| socket.ip().is_unspecified())
+                    || is_same_place(&address, &at.address());
             Some(PeerAddress { id: node_id(id)?, ..if is_asked { at.clone() } else { listed } })
         };
         let Reply::Array(rows) = &reply else { return Err(unexpected(at, &reply)) };
@@ -98,7 +99,7 @@ impl Requests<'_> {
             None => {
                 let timeout = Options::default().connect_timeout;
                 let stream = nodesync_client::dial(&at.address(), timeout);
-                let local = stream.and_then(|it: TcpStream| it.local_addr());
+                let local = stream.and_then(|socket: TcpStream| socket.local_addr());
                 local.map_err(|error| passing(at, &error.to_string()))?.ip().to_string()
             }
         };
