@@ -1,6 +1,8 @@
-//! The commands of a replication stream as operations for the log.
+//! After REPLICAOF, the cluster replicates a Redis or Valkey, the *source*. This file translates
+//! the commands of the source's replication stream into operations for the Raft log.
 //!
-//! They pass the parsers and the limits of clients, but no rights: the source has checked those.
+//! The commands pass the same parsers and length limits as those of clients. They pass no ACL
+//! check, because the source has done that.
 
 use std::sync::Arc;
 
@@ -16,15 +18,15 @@ use crate::connection::state::ConnState;
 use crate::psync;
 use crate::server::info::{Limits, ServerInfo};
 
-/// What a command of a source has become.
+/// The result of translating one command of the source.
 #[derive(Debug)]
 pub enum Translated {
-    /// An encoded write or publication, or nothing if it changes no data.
+    /// A write or a Pub/Sub message was appended to the output, or nothing if no data changes.
     Encoded {
         /// True if the write may hold up the log for a while.
         may_take_long: bool,
     },
-    /// A change of the libraries, which needs an interpreter.
+    /// A change of the function libraries, which needs the Lua interpreter.
     Library(LibraryStep),
 }
 
@@ -69,10 +71,10 @@ impl Translator {
         Ok(())
     }
 
-    /// Appends the operation of a command to `out`. `clock` is the node's.
+    /// Appends the log operation for the `source` command to `out`. `clock` is this node's time.
     ///
     /// # Errors
-    /// The reason why this cluster cannot do it.
+    /// The reason why this cluster cannot execute the command.
     pub fn translate(
         &self,
         source: &psync::Command,
@@ -97,7 +99,8 @@ impl Translator {
             (Handler::Script(parse), _) => {
                 return match parse(args).map_err(text_of)? {
                     Step::Library(step) => Ok(Translated::Library(step)),
-                    // Redis 6 sends its cache of scripts, which clients fill again after NOSCRIPT.
+                    // Redis 6 replicates its script cache. Skip that: clients reload after
+                    // NOSCRIPT.
                     Step::Load(_) | Step::Flush => Ok(SHORT),
                     _ => Err("the source must replicate the effects of scripts".into()),
                 };
@@ -111,13 +114,14 @@ impl Translator {
         let ParsedCommand { mut command, shape } = parsed;
         match shape {
             ReplyShape::Late(error, _) => return Err(error.into()),
-            // PFCOUNT, which in Redis writes a cache into the value.
+            // Such as PFCOUNT, which Redis replicates because it caches the count in the value.
             _ if !command.is_write() => return Ok(SHORT),
             _ if command.level() > log => return Err("it needs a higher feature level".into()),
             _ => {}
         }
         command.configure(&self.conn);
-        // The store has no time for the writes of a source: see `store/apply/follow.rs`.
+        // The store applies a source's writes without a clock (`store/apply/follow.rs`), so make
+        // all times absolute here.
         command.fix_time(clock);
         command.change_expiries(|expiry| {
             if let Expiry::After(millis) = *expiry {
@@ -137,7 +141,7 @@ impl Translator {
     }
 }
 
-/// Checks the names of IDMP, which no parser has seen.
+/// Checks the producer and message ids of XADD's IDMP, which have bypassed the parser.
 fn check_names(producer: &[u8], message: Option<&[u8]>) -> Result<(), String> {
     let fits = producer.len().max(message.map_or(0, <[u8]>::len)) <= STREAM_NAME_LEN_MAX;
     fits.then_some(()).ok_or_else(|| "an id of IDMP is too long".into())

@@ -1,5 +1,9 @@
-//! The databases of requests: a command is read with the client's keys, and then gets their stored
-//! names. So rights, limits and error texts never meet a stored name, and no value is copied.
+//! Maps the keys of a request into the selected database.
+//!
+//! All databases share one keyspace. A key's *stored name* is the key behind a prefix for its
+//! database; database 0 has no prefix. A command is first parsed with the client's keys, and then
+//! gets their stored names. So ACL checks, limits and error texts never see a stored name, and no
+//! value is copied.
 
 use nodesync_base::types::{Database, Level};
 use nodesync_commands::table::{Args, Reply};
@@ -9,7 +13,7 @@ use crate::admission::restore;
 use crate::command::{self, CommandSpec};
 use crate::server::info::Limits;
 
-/// Where and how a request is executed.
+/// The database, limits and feature level under which a request is parsed.
 #[derive(Clone, Copy)]
 pub struct RequestContext<'a> {
     /// The selected database.
@@ -18,12 +22,14 @@ pub struct RequestContext<'a> {
     pub limits: &'a Limits,
     /// The feature level of the log.
     pub log: Level,
-    /// False for a script or the source of REPLICAOF, whose earlier writes are under way.
+    /// True if the request may wait for memory. A script or the source of REPLICAOF may not,
+    /// because its earlier writes are under way.
     pub may_wait: bool,
 }
 
-/// Directs a command that was read from `args` to its database. `names` is an empty buffer for the
-/// stored names, and for a value that RESTORE decodes. An error is the reply.
+/// Gives the keys of a parsed command their stored names. An error is the reply.
+///
+/// `names` is an empty buffer. It receives the stored names, and the value that RESTORE decodes.
 #[inline(always)]
 pub fn direct<'a>(
     command: &mut Command<'a>,
@@ -33,7 +39,7 @@ pub fn direct<'a>(
     names: &'a mut Vec<u8>,
 ) -> Result<(), Reply> {
     match command {
-        // Most requests pay for nothing but this.
+        // The fast path: GET and SET in database 0 need no change.
         Command::Get(Get { key }) | Command::Set(Set { key, .. })
             if context.database == Database::ZERO && !Database::is_reserved(key) =>
         {
@@ -53,7 +59,7 @@ fn direct_any<'a>(
 ) -> Result<(), Reply> {
     let mut target = database;
     match command {
-        // Below this level there is no other database, and older programs know only FLUSHALL.
+        // At this feature level only database 0 exists, and older nodes know only FLUSHALL.
         Command::FlushDb(_) if database == Database::ZERO && !log.rules().has_databases => {
             *command = Command::FlushAll(FlushAll { by: None, is_flushdb: true });
         }
@@ -96,7 +102,7 @@ fn direct_any<'a>(
     if database == Database::ZERO && target == Database::ZERO {
         return Ok(());
     }
-    // An entry of the log has a maximum length, and stored names are longer than keys.
+    // A log entry has a maximum length, and stored names are longer than keys.
     if args.end() + keys * Database::PREFIX_LEN > limits.request_bytes_max {
         let bytes_max = limits.request_bytes_max;
         let text = format!("ERR the request is longer than {bytes_max} bytes: not done");
@@ -109,7 +115,7 @@ fn direct_any<'a>(
 const RESERVED: &str =
     "ERR keys that begin with \\xffnsdb\\xc0\\x00\\xfe are reserved for databases: not done";
 
-/// Gives the first key its stored name in `first`, and all others theirs in `rest`.
+/// Puts the first key into the database `first`, and all other keys into `rest`.
 fn qualify<'a>(command: &mut Command<'a>, first: Database, rest: Database, names: &'a mut Vec<u8>) {
     let mut database = first;
     command.for_each_key(&mut |key| {

@@ -1,5 +1,7 @@
-//! Access checks for HTTP requests. They send no commands, but show what a command shows, so they
-//! need the rights of a user.
+//! Access control for the node's HTTP pages.
+//!
+//! A page shows what some Redis command would show. So an HTTP request is checked as if its user
+//! had called that command on a new connection.
 
 use std::sync::Arc;
 
@@ -11,12 +13,12 @@ use crate::command::{authenticate, find};
 use crate::connection::state::ConnState;
 use crate::server::info::ServerInfo;
 
-/// Whether a caller may see the requested page.
+/// Whether an HTTP client may see the requested page.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Visit {
-    /// The caller may see it.
+    /// The client may see the page.
     Welcome,
-    /// The caller must log in.
+    /// The client must log in.
     Unknown,
     /// The name or the password is wrong.
     WrongPassword,
@@ -27,7 +29,7 @@ pub enum Visit {
 }
 
 impl Visit {
-    /// Checks whether a new session is logged in without a password.
+    /// Checks whether a new connection is logged in without a password.
     pub fn without_login(server_info: &Arc<ServerInfo>) -> Visit {
         let conn = ConnState::new(0, Arc::clone(server_info));
         match (conn.knows_users, conn.profile.is_authenticated) {
@@ -63,7 +65,7 @@ impl Visit {
             return Visit::Unknown;
         }
         let words = [Span::new(0, command.len())];
-        // `rename-command` does not concern the page and the metrics.
+        // `rename-command` does not apply to the web page and the metrics.
         let Some(spec) = find(command.as_bytes()) else { return Visit::Denied };
         match admit_as(&conn, spec, Args::new(command.as_bytes(), &words)) {
             Ok(_) => Visit::Welcome,

@@ -1,9 +1,18 @@
-//! Admission: which command a request names, and whether this client may call it now.
+//! Admission: finds the command that a request names, and decides whether this client may call it
+//! now.
 //!
-//! The order of the checks is Redis's (`processCommand`): the command exists, the number of its
-//! arguments is right, the client is authenticated, its user may call it, there is memory for it,
-//! and a client that listens to channels may call it. So an unauthenticated client learns which
-//! commands exist, and nothing else, unless the node offers open discovery (`command::sentinel`).
+//! The checks run in the order of Redis's `processCommand`:
+//!
+//! 1. The command exists, and has the right number of arguments.
+//! 2. The client is authenticated, and its ACL user may call the command.
+//! 3. There is memory for the command.
+//! 4. A RESP2 subscriber may call it.
+//!
+//! So an unauthenticated client learns which commands exist, and nothing else, unless the node
+//! offers open discovery (`command::sentinel`).
+//!
+//! This file also parses *store commands*, which read or write keys. The cluster's *feature level*
+//! says which commands all members understand; the log takes no newer ones.
 
 pub mod databases;
 pub mod http;
@@ -39,17 +48,18 @@ pub struct Call<'a> {
 
 /// Why a client may not call a command.
 pub enum Refused<'a> {
-    /// Its user lacks the right.
+    /// The user lacks an ACL permission.
     Denied(&'static CommandSpec, Denied<'a>),
     /// The client has not logged in.
     Unauthenticated(&'static CommandSpec),
-    /// Anything else.
+    /// Any other error, as its reply.
     Other(Reply),
 }
 
 impl Refused<'_> {
-    /// The reply. With `is_final`, a missing right is recorded in ACL LOG. Without it, the same
-    /// request will be checked again.
+    /// The error reply. With `is_final`, ACL LOG and the audit log record the refusal.
+    ///
+    /// Pass false if the same request will be checked again.
     pub fn reply(self, conn: &ConnState, is_final: bool) -> Reply {
         match self {
             Refused::Denied(spec, denied) => {
@@ -61,7 +71,7 @@ impl Refused<'_> {
                 Reply::error(format!("NOPERM {}", denied.text(user, false)))
             }
             Refused::Unauthenticated(spec) => {
-                // Health checks and the greetings of libraries come without a login all day.
+                // Health checks and client handshakes come without a login all day: skip them.
                 if is_final && conn.audited.is_some() && !spec.is_for_health() {
                     conn.audit_login(spec.name, "", "NOAUTH");
                 }
@@ -78,12 +88,12 @@ impl From<Reply> for Refused<'_> {
     }
 }
 
-/// The command that `args` call on this connection.
+/// Looks up the command that `args` name, and checks that this client may call it.
 pub fn admit<'a>(conn: &ConnState, args: Args<'a>) -> Result<Call<'a>, Refused<'a>> {
     admit_as(conn, find(conn, args)?.resolve(args)?, args)
 }
 
-/// The call of the command `spec`, which `args` name with a valid number of words.
+/// Checks that this client may call `spec`. The caller has checked the number of `args`.
 #[inline]
 pub fn admit_as<'a>(
     conn: &ConnState,
@@ -93,7 +103,8 @@ pub fn admit_as<'a>(
     if !conn.profile.is_authenticated && !spec.needs_no_auth() {
         // Open discovery does not depend on the rights of `default`, who may be disabled.
         if !command::is_open_for_discovery(conn, spec) {
-            // Such a client may turn out to need no password, and should try again.
+            // The node does not know its users yet. This client may turn out to need no password,
+            // so tell it to try again.
             let has_declared_users = conn.server_info.access.has_declared_users;
             if !conn.knows_users && (conn.certified_names.is_some() || has_declared_users) {
                 return Err(users_are_unknown().into());
@@ -138,8 +149,9 @@ pub fn admit_as<'a>(
     Ok(call)
 }
 
-/// Checks the rights of the connection's user. While the node does not know the latest users, it
-/// serves only commands about its health.
+/// Checks the ACL rights of the connection's user.
+///
+/// While the node does not know the latest users, it serves only health checks.
 pub fn check_rights<'a>(
     conn: &ConnState,
     spec: &'static CommandSpec,
@@ -155,13 +167,13 @@ pub fn check_rights<'a>(
         .map_err(|denied| Refused::Denied(spec, denied))
 }
 
-/// The row of the table that the first word names.
+/// The row of the command table that the first word names.
 #[inline(always)]
 fn find(conn: &ConnState, args: Args<'_>) -> Result<&'static CommandSpec, Reply> {
     find_enabled(conn, args.at(0)).ok_or_else(|| reply_to_unknown(conn, args))
 }
 
-/// The row that this word calls, unless `rename-command` has taken that name away.
+/// The command that `word` calls, unless `rename-command` has removed that name.
 #[inline(always)]
 pub fn find_enabled(conn: &ConnState, word: &[u8]) -> Option<&'static CommandSpec> {
     command::find(word).filter(|spec| conn.server_info.access.renames.allow(spec.name, word))
@@ -179,7 +191,7 @@ fn reply_to_unknown(conn: &ConnState, args: Args<'_>) -> Reply {
 fn check_keys(call: &Call<'_>, limits: &Limits) -> Result<(), Reply> {
     let args = call.args;
     let bytes_max = limits.key_bytes_max;
-    // No key is longer than the whole request, so most requests need no look at their keys.
+    // No key is longer than its request, so most requests skip the loop.
     if args.end() <= bytes_max {
         return Ok(());
     }
@@ -217,8 +229,8 @@ pub fn too_long(args: Args<'_>, word: TooLong, limits: &Limits) -> Reply {
     Reply::error(text)
 }
 
-/// Checks the words of a line or of a script's call. The parser of RESP has checked all but the
-/// payload of RESTORE.
+/// Checks the argument lengths of a line or of a script's command. The RESP parser has already
+/// checked all arguments except the payload of RESTORE.
 #[cold]
 fn check_values(call: &Call<'_>, limits: &Limits) -> Result<(), Reply> {
     if command::is_restore(call.spec) {
@@ -230,26 +242,29 @@ fn check_values(call: &Call<'_>, limits: &Limits) -> Result<(), Reply> {
     Ok(())
 }
 
-/// Refuses a store command that the log may not hold yet. The names of keys are read beside the
-/// log, except inside of MULTI.
+/// Refuses a store command that the cluster's feature level does not allow yet.
+///
+/// Commands that list key names, such as KEYS, bypass the log outside MULTI, so they may pass.
 pub fn check_level(command: &Command<'_>, conn: &ConnState) -> Result<(), Reply> {
     // An older node of another group could not read KEYRANGE.
     let avoids_log = || command.seeks_names() && command.level() < Level::STREAMS;
     if conn.may_log(command) || avoids_log() { Ok(()) } else { Err(not_allowed_yet()) }
 }
 
-/// What a call does while the node is loading, and may find a higher feature level.
+/// Whether a call waits while the node is loading and its feature level may still rise.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LevelNeed {
-    /// It runs, because a higher level would not change its reply.
+    /// The call runs at once, because a higher level would not change its reply.
     None,
-    /// It waits. If the wait fails, it runs by the rules of the level so far.
+    /// The call waits. If the wait fails, it runs by the rules of the level known so far.
     Preferred,
-    /// It waits. If the wait fails, it gets LOADING.
+    /// The call waits. If the wait fails, it gets LOADING.
     Required,
 }
 
-/// The need of a call in `database`. No handler sees a call that requires an unknown level.
+/// Decides whether `call` must wait for the final feature level.
+///
+/// This keeps a call that requires a level which is not known yet from reaching its handler.
 pub fn level_need(call: &Call<'_>, database: Database, conn: &ConnState) -> LevelNeed {
     let rules = conn.node.level.rules();
     let required_unless = |is_known| if is_known { LevelNeed::None } else { LevelNeed::Required };
@@ -263,13 +278,14 @@ pub fn level_need(call: &Call<'_>, database: Database, conn: &ConnState) -> Leve
             else {
                 return LevelNeed::None;
             };
-            // The first writes to a new cluster must not get the rules of the first release. But an
-            // eventual write needs no leader, and so does not wait for the leader's level.
+            // The first writes to a new cluster must not run by the rules of the first release. An
+            // eventual write is exempt: it needs no leader, so it must not wait for one.
             let is_first_write = !rules.has_member_changes
                 && command.is_write()
                 && call.mode.unwrap_or_else(|| conn.consistency_of(&command))
                     == Consistency::Strong;
-            // Only the memory limit in its entry bounds a short command that adds much.
+            // A short command that adds much data is bounded only by the memory limit in its log
+            // entry.
             let lacks_limit = !rules.has_memory_limit && command.cost_flags().amplifies;
             if check_level(&command, conn).is_err() {
                 LevelNeed::Required
@@ -297,8 +313,7 @@ pub fn level_need(call: &Call<'_>, database: Database, conn: &ConnState) -> Leve
     }
 }
 
-/// Reads the arguments of a store command, as this client may send it now in `database`. An error
-/// is the reply.
+/// Parses a store command of this client in `database`. An error is the reply.
 pub fn read<'a>(
     spec: &CommandSpec,
     args: Args<'a>,
@@ -307,8 +322,8 @@ pub fn read<'a>(
     may_wait: bool,
     conn: &ConnState,
 ) -> Result<ParsedCommand<'a>, Reply> {
-    // The old form of FLUSHDB clears all databases below level 9. It must not be chosen by a node
-    // that has other databases.
+    // Below level 9, the old form of FLUSHDB clears all databases. A node that has restored other
+    // databases must therefore use the new form.
     let needs_new_form = !conn.node.level.rules().has_databases
         && conn.node.has_restored_databases
         && spec.name == "flushdb";
@@ -360,8 +375,9 @@ impl NodeSettings for ConnState {
     }
 }
 
-/// Reads a store command without regard to a client, and gives its keys their stored names. `names`
-/// is an empty buffer for these, which database 0 does not need.
+/// Parses a store command without a client, and gives its keys their stored names.
+///
+/// `names` is an empty buffer for those names. Database 0 does not need it.
 #[inline(always)]
 pub fn read_in<'a>(
     spec: &CommandSpec,
@@ -381,16 +397,17 @@ pub fn read_in<'a>(
     parsed
 }
 
-/// Reads the arguments, without regard to a database. Gives the command a form that the log may
-/// hold at this level, and the limits of this node.
+/// Parses a store command without a database.
+///
+/// The command gets a form that the feature level `log` allows, and the length limits of this node.
 pub fn read_within<'a>(
     parse: for<'b> fn(Args<'b>) -> Result<ParsedCommand<'b>, Reply>,
     args: Args<'a>,
     limits: &Limits,
     log: Level,
 ) -> Result<ParsedCommand<'a>, Reply> {
-    // A command is large. It is changed in place and not moved from one result to the next, which
-    // would cost each request some dozen instructions.
+    // A command is large, so change it in place. Moving it from one result to the next would cost
+    // each request some dozen instructions.
     let mut parsed = parse(args);
     if let Ok(command) = &mut parsed
         && let Err(reply) = fit(command, limits, log)
@@ -403,8 +420,7 @@ pub fn read_within<'a>(
 fn fit(parsed: &mut ParsedCommand<'_>, limits: &Limits, log: Level) -> Result<(), Reply> {
     let ParsedCommand { command, shape } = parsed;
     if log < Level::NEWEST {
-        let is_dump =
-            matches!(command, Command::QueryCollection(it) if matches!(it.query, Query::Dump(_)));
+        let is_dump = matches!(command, Command::QueryCollection(read) if matches!(read.query, Query::Dump(_)));
         if is_dump && !log.rules().has_rdb_payloads {
             *shape = Dump::OWN_PAYLOAD;
         }
@@ -414,14 +430,15 @@ fn fit(parsed: &mut ParsedCommand<'_>, limits: &Limits, log: Level) -> Result<()
 }
 
 impl BlockingPop {
-    /// The request of its client, with its row.
+    /// The blocked client's request, and its row in the command table.
     pub fn call(&self) -> Option<(&'static CommandSpec, Args<'_>)> {
         let args = self.request()?;
         Some((command::find(args.at(0))?, args))
     }
 
-    /// True if its user may call it now. Redis checks that again when it serves a blocked client
-    /// (`unblockClientOnKey` runs the command anew).
+    /// True if the blocked client's user may still call the command.
+    ///
+    /// Redis also checks again when it serves a blocked client (`unblockClientOnKey`).
     pub fn is_permitted(&self) -> bool {
         let Some((spec, args)) = self.call() else { return true };
         let database = self.keys.first().map_or(Database::ZERO, |key| Database::of(key));

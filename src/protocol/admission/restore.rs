@@ -1,5 +1,6 @@
-//! RESTORE of a payload of Redis or Valkey. It is decoded before the log, so replicas apply only
-//! NodeSync's own encoding, and the cost of an entry follows from its length.
+//! RESTORE accepts the DUMP payloads of Redis and Valkey. The receiving node decodes such a payload
+//! before it proposes the command. So replicas apply only NodeSync's own encoding, and the cost of
+//! a log entry follows from its length.
 //!
 //! `--max-value-size` limits a string and each element, as in the commands that write them. A whole
 //! collection, document or filter may be longer.
@@ -14,17 +15,19 @@ use nodesync_commands::{Command, Restore};
 use crate::command::PAYLOAD_AT;
 use crate::server::info::Limits;
 
-/// Decoding takes about this many times the length of the value: as a collection with its index,
-/// and encoded.
+/// Decoding needs about this many times the value's length: for the collection, its index, and the
+/// new encoding.
 const COPIES: usize = 4;
 
-/// The error of a request that may wait, while other requests hold the memory to decode it.
+/// The error for a request that may wait, while other requests hold the memory that decoding needs.
 pub const SHORT_OF_MEMORY: Reply = Reply::Unserved(Unserved::Rejected(Rejected::Busy));
 
 const TOO_LARGE: &str = "OOM the value does not fit into working memory: use nodesync import";
 
-/// Applies `--max-value-size` to one of NodeSync's own payloads. These reach the log undecoded, so
-/// a collection must fit as a whole: only that bounds its elements.
+/// Applies `--max-value-size` to a payload in NodeSync's own format.
+///
+/// Such a payload enters the log undecoded. Its elements cannot be checked, so the whole collection
+/// must fit.
 pub fn check_own_payload(payload: &[u8], limits: &Limits) -> Result<(), Reply> {
     match unpack(payload) {
         Some(Dumped::Text(value) | Dumped::Object(ObjectType::Collection(_), value))
@@ -36,8 +39,9 @@ pub fn check_own_payload(payload: &[u8], limits: &Limits) -> Result<(), Reply> {
     }
 }
 
-/// The command with the decoded value of the payload in `args`, and with the stored name of its
-/// key. `buffer` gets both. An error is the reply.
+/// Decodes the payload in `args`, and returns the RESTORE for the log. An error is the reply.
+///
+/// `buffer` receives the decoded value and the stored name of the key.
 pub fn decoded<'a>(
     restore: &Restore<'_>,
     args: Args<'_>,
@@ -51,13 +55,14 @@ pub fn decoded<'a>(
     let dump = args.at(PAYLOAD_AT);
     let limit = if payload::is_of_string(dump) { limits.value_bytes_max } else { VALUE_LEN_MAX };
     let mut result = None;
-    // The payload may be compressed, so its own length does not tell the memory.
+    // The payload may be compressed, so its length does not bound the memory. Decode within a
+    // budget, and try again with a larger one if the value does not fit.
     let mut fits = |bytes: usize| {
         let len_max = limit.min(bytes / COPIES);
         let is_cut_short = |error: &Error| matches!(error, Error::TooLong(_)) && len_max < limit;
         let converted = payload::restore(dump, len_max)
             .and_then(|value| convert(value, limits.value_bytes_max, key_len, buffer));
-        result = Some(converted).filter(|it| !it.as_ref().is_err_and(is_cut_short));
+        result = Some(converted).filter(|converted| !converted.as_ref().is_err_and(is_cut_short));
         result.is_some()
     };
     if !fits(memory.small_bytes()) && memory.compute(&mut fits).is_err() {
@@ -87,16 +92,22 @@ fn convert(
             *buffer = string;
             None
         }
-        Content::Collection(it) if has_longer_element(it.as_ref(), element_len_max) => {
+        Content::Collection(collection)
+            if has_longer_element(collection.as_ref(), element_len_max) =>
+        {
             return Err(Error::Unsupported(format!(
                 "an element is longer than {element_len_max} bytes, which --max-value-size allows: \
                  not done"
             )));
         }
-        Content::Collection(it) => Some(encode(&Object::Collection(it), key_len, buffer)),
-        Content::Suggestions(it) => Some(encode(&Object::Suggestions(it), key_len, buffer)),
-        Content::Json(it) => Some(encode(&Object::Json(it), key_len, buffer)),
-        Content::Own(it) => Some(encode(&it, key_len, buffer)),
+        Content::Collection(collection) => {
+            Some(encode(&Object::Collection(collection), key_len, buffer))
+        }
+        Content::Suggestions(suggestions) => {
+            Some(encode(&Object::Suggestions(suggestions), key_len, buffer))
+        }
+        Content::Json(json) => Some(encode(&Object::Json(json), key_len, buffer)),
+        Content::Own(object) => Some(encode(&object, key_len, buffer)),
     })
 }
 

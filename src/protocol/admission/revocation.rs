@@ -1,5 +1,8 @@
-//! The effect of a changed user on its open connections. Subscriptions, MONITOR and tracking send
-//! messages without a further command, so a connection that loses the right to them is closed.
+//! Applies a change of an ACL user to that user's open connections.
+//!
+//! A connection picks up the new rights before its next command. But subscriptions, MONITOR and
+//! tracking deliver data without a further command. So a connection that loses the right to such
+//! data is closed.
 
 use std::sync::Arc;
 
@@ -10,7 +13,8 @@ use crate::connection::state::{Account, ConnState, Profile};
 use crate::server::access::Access;
 
 impl ConnState {
-    /// Applies changes of the users to this connection: see [`Profile::is_ended_by`].
+    /// Applies any changes of the users, and closes the connection if [`Profile::is_ended_by`] says
+    /// so.
     #[inline]
     pub fn follow_users(&mut self) {
         let revision = self.server_info.access.users.revision();
@@ -32,8 +36,8 @@ impl ConnState {
         self.users_revision = revision;
         if users.are_known() != self.knows_users {
             self.knows_users = !self.knows_users;
-            // The client has logged in with the node's own password, which may be wrong for the
-            // user.
+            // A login so far has used the node's own password, which the cluster's user may not
+            // accept.
             self.closing |= self.profile.is_authenticated && self.server_info.password.is_some();
             self.log_out();
             return self.log_in_by_certificate();
@@ -51,8 +55,10 @@ impl ConnState {
 }
 
 impl Profile {
-    /// True if a change of the users ends the connection: its user was deleted or disabled, or has
-    /// lost the right to messages that the connection may get.
+    /// True if a change of the users must close the connection.
+    ///
+    /// That holds if its user was deleted or disabled, or has lost the right to messages that the
+    /// connection may receive.
     pub fn is_ended_by(&self, users: &Users) -> bool {
         let former = self.user.rights();
         let is_same = |user: &Arc<User>| user.is_on && user.life == former.life;
@@ -76,19 +82,21 @@ fn row(name: &str) -> &'static CommandSpec {
     command::find(name.as_bytes()).expect("the table has this command")
 }
 
-/// True if a user may still subscribe by this command to every channel that it could before.
+/// True if `user` may still subscribe with `spec` to every channel that `former` could.
 fn keeps_channels(user: &User, former: &User, spec: &CommandSpec) -> bool {
     let subscribes = |grants: &&Grants| allows_command(grants, spec, None);
     let is_kept = |channel: &[u8]| {
         let mut selectors = user.grants.iter().filter(subscribes);
-        selectors.any(|it| it.allow_all_channels() || it.channels.get(channel).is_some())
+        selectors
+            .any(|grants| grants.allow_all_channels() || grants.channels.get(channel).is_some())
     };
     let mut selectors = former.grants.iter().filter(subscribes);
     selectors.all(|grants| grants.channels.iter().all(|(channel, ())| is_kept(channel)))
 }
 
-/// True if a user may still track keys, and read every key that it could before. A client drops its
-/// cache when its connection closes.
+/// True if `user` may still track keys, and read every key that `former` could.
+///
+/// Otherwise the connection closes, which makes the client drop its cache.
 fn keeps_tracking(user: &User, former: &User) -> bool {
     let spec = row("client").subcommand(b"tracking").expect("the table has this command");
     let is_kept = |old: &Grants, pattern: &[u8]| {
@@ -96,7 +104,7 @@ fn keeps_tracking(user: &User, former: &User) -> bool {
             let rights = [new.keys.of_all_names(), new.keys.get(pattern)];
             rights.into_iter().flatten().any(|access| access.reads)
                 && (new.databases == old.databases
-                    || Database::all().all(|it| new.allow_database(it) || !old.allow_database(it)))
+                    || Database::all().all(|db| new.allow_database(db) || !old.allow_database(db)))
         })
     };
     user.grants.iter().any(|grants| allows_command(grants, spec, None))
@@ -112,7 +120,7 @@ mod tests {
     use super::*;
     use crate::ServerInfo;
 
-    /// A new connection and RESET both log out some time after their look at the users.
+    /// A new connection and RESET both call `log_out` some time after they have read the users.
     #[test]
     fn a_connection_notices_users_that_become_known_just_before_it_logs_out() {
         let info = Arc::new(ServerInfo::new(NodeId(1), "1"));

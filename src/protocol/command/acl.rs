@@ -1,8 +1,8 @@
-//! ACL: users and their rights (`types/users`).
+//! The handlers of the ACL subcommands. `types/users` has the model of users and their rules.
 //!
-//! Every node answers from its own state, and changes go through the log. The rules of a change are
-//! checked twice. Here, so that the error can name the wrong rule. And when the entry is applied,
-//! against the user as it is then.
+//! Users are replicated: every node answers from its own copy, and changes go through the Raft log.
+//! The rules of a change are checked twice. The check here lets the error name the wrong rule. The
+//! second check runs when the log entry is applied, against the user as it is then.
 
 use std::sync::Arc;
 
@@ -45,7 +45,7 @@ pub fn cat(args: Args<'_>, _: &mut ConnState, table: Table) -> Handled {
     if args.count() > 3 || !all_categories(table).contains(&&*category) {
         return Err(Reply::error(format!("ERR Unknown category '{}'", excerpt(wanted))));
     }
-    // The name of a family alone is not a command.
+    // A container such as CLIENT is not a command, unless it can be called without a subcommand.
     let is_called = |spec: &&CommandSpec| spec.family.is_empty() || spec.arity == -1;
     let specs = catalog::all(table).filter(is_called).filter(|spec| is_in(spec, &category));
     now(Reply::Array(specs.map(|spec| Reply::text(spec.name)).collect()))
@@ -63,7 +63,7 @@ pub fn genpass(args: Args<'_>, _: &mut ConnState, _: Table) -> Handled {
     ask(NodeRequest::NewPassword { digits: (bits as usize).div_ceil(4) })
 }
 
-/// The user as it is on this node, whose own password may count too.
+/// The user as this node shows it, which may include the node's own password.
 fn shown(conn: &ConnState, users: &Users, name: &str) -> Option<User> {
     let node = conn.server_info.password_digest();
     Some(users.effective(name, node)?.at_node(node).without_waivers())
@@ -99,7 +99,7 @@ pub fn getuser(args: Args<'_>, conn: &mut ConnState, _: Table) -> Handled {
             ("keys", Reply::bulk(&grants.describe_keys())),
             ("channels", Reply::bulk(&grants.describe_channels())),
         ];
-        // Other users keep the reply of Redis, which has no such field.
+        // Add the field only where it matters: Redis's reply has no `databases`.
         if user.has_database_rules() {
             fields.push(("databases", Reply::text(grants.describe_databases())));
         }
@@ -115,7 +115,7 @@ pub fn getuser(args: Args<'_>, conn: &mut ConnState, _: Table) -> Handled {
     now(Reply::fields(fields))
 }
 
-/// Lets the node put a change into the log, unless some member is too old to read it.
+/// Submits changes of users for the log, unless some member is too old to read them.
 fn change(conn: &ConnState, commands: &[Command<'_>]) -> Handled {
     let mut encoded = Vec::new();
     for command in commands {
@@ -130,12 +130,15 @@ fn change(conn: &ConnState, commands: &[Command<'_>]) -> Handled {
     ask(NodeRequest::ChangeUsers(encoded.into()))
 }
 
-/// Reserves the memory of the user that these rules build. Only the finished user shows whether it
-/// is too large, because a later rule may reset the earlier ones.
+/// Reserves the memory for building a user from these rules.
+///
+/// Only the finished user shows whether it is too large, because a later rule may reset the earlier
+/// ones.
 fn reserve_for_rules(args: Args<'_>, conn: &ConnState) -> Result<Reserved, Reply> {
-    /// A pattern of a few bytes takes some hundred in a table.
+    /// A pattern of a few bytes takes some hundred bytes in a user's table.
     const BYTES_PER_BYTE: usize = 64;
-    /// An operator must be able to change users at a full node. Any user fits into such a request.
+    /// A request up to this length is never refused, so that an operator can change users on a full
+    /// node. Any user fits into this length.
     const UNREFUSED_LEN_MAX: usize = 512 << 10;
     let (memory, bytes) = (&conn.server_info.limits.working_memory, BYTES_PER_BYTE * args.end());
     if args.end() <= UNREFUSED_LEN_MAX {
@@ -160,7 +163,7 @@ pub fn setuser(args: Args<'_>, conn: &mut ConnState, table: Table) -> Handled {
         };
         Reply::error(format!("ERR Error in ACL SETUSER modifier '{word}': {reason}"))
     };
-    // Only nodes themselves make such rules.
+    // Only nodes generate rules that remove a node's own password; clients may not send them.
     if let Some(place) = words.iter().position(|word| is_removal_at_node(word)) {
         return Err(bad(place, &RuleError::Digest));
     }
@@ -168,7 +171,7 @@ pub fn setuser(args: Args<'_>, conn: &mut ConnState, table: Table) -> Handled {
     let node = conn.server_info.password_digest();
     let has_node_password = users.get(name).is_some_and(|user| user.has_node_password)
         || words.iter().any(|word| word.eq_ignore_ascii_case(b"nodepass"));
-    // During an upgrade the plain rule does for a node with a password: it stays.
+    // During an upgrade, a node with a password logs the plain rule, and its password stays valid.
     let is_at_node =
         has_node_password && (node.is_none() || conn.node.level.rules().has_node_password_rules);
     let logged = |word| match hashed_rule(word) {
@@ -193,8 +196,9 @@ fn change_user(conn: &ConnState, name: &str, rules: &[Vec<u8>]) -> Handled {
     change(conn, &[Command::ChangeUser(ChangeUser { by, name: name.as_bytes(), rules })])
 }
 
-/// `CONFIG SET requirepass password`: makes this the only password of the user `default`, on all
-/// nodes. An empty one allows any password, as in Redis.
+/// `CONFIG SET requirepass password`: sets the only password of the user `default`, on all nodes.
+///
+/// As in Redis, an empty password allows any password.
 pub fn set_password(password: &[u8], conn: &ConnState) -> Handled {
     let digest = hashed_rule(&[b">", password].concat()).into_owned();
     let rules: Vec<&[u8]> =
@@ -236,7 +240,8 @@ pub fn names_are_known(rule: &[u8], table: Table) -> bool {
         [b'+' | b'-', name @ ..] if is_missing(name) => true,
         [b'+' | b'-', b'@', ..] => {
             let category = rule[1..].to_ascii_lowercase();
-            category == b"@all" || all_categories(table).iter().any(|it| it.as_bytes() == category)
+            category == b"@all"
+                || all_categories(table).iter().any(|known| known.as_bytes() == category)
         }
         _ if let Some(number) = rule.to_ascii_lowercase().strip_prefix(b"+select|") => {
             parse_integer(number).is_some()
@@ -304,6 +309,7 @@ pub fn use_file(args: Args<'_>, conn: &mut ConnState, _: Table) -> Handled {
     if !conn.server_info.config.read(setting::ACLFILE) {
         return Err(Reply::error("ERR there is no ACL file: the users are in the replicated log"));
     }
-    // The feature level needs no check: such a node serves only after the log has taken its file.
+    // No check of the feature level: a node with an ACL file serves only after the log has taken
+    // that file.
     ask(NodeRequest::AclFile { saves: args.is(1, "save") })
 }

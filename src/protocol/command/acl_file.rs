@@ -1,4 +1,5 @@
-//! The text of an ACL file: one line `user NAME RULE …` for each user, as ACL LIST shows them.
+//! Parses and checks the file of `aclfile`. It has one line `user NAME RULE …` for each user, as
+//! ACL LIST shows them.
 //!
 //! An error quotes no word of the file, because a mistyped rule may be a password.
 
@@ -9,17 +10,20 @@ use nodesync_base::types::{
 use crate::command::acl::names_are_known;
 use crate::command::table::TABLE;
 
-/// The longest file. All its users travel in one entry of the log.
+/// The longest ACL file. All its users travel in one log entry.
 pub const ACL_FILE_BYTES_MAX: usize = 4 << 20;
 
-/// The longest line: twice the rules that a user may have in the end.
+/// The longest line: twice the length that the rules of a finished user may have.
 const LINE_BYTES_MAX: usize = 128 << 10;
 
 /// The most lines that an error names.
 const ERRORS_MAX: usize = 20;
 
-/// Commands of Redis that do not exist here, but are usual in the files of its replicas, sentinels
-/// and clusters. Their rules decide nothing. Any other unknown name may be a mistyped restriction.
+/// Redis commands that NodeSync lacks, but that ACL files for replicas, sentinels and clusters
+/// often name.
+///
+/// Rules about them have no effect. Any other unknown name is an error, because it may be a
+/// mistyped restriction.
 const ABSENT_COMMANDS: &str = "psync failover restore-asking script|debug latency|graph \
     cluster|addslots cluster|addslotsrange cluster|bumpepoch cluster|count-failure-reports \
     cluster|delslots cluster|delslotsrange cluster|failover cluster|flushslots cluster|forget \
@@ -50,15 +54,15 @@ pub fn parse_acl_file(text: &[u8]) -> Result<AclFile, String> {
     if errors.is_empty() { Ok(file) } else { Err(errors.join("; ")) }
 }
 
-/// Checks one line by itself, for a caller that knows its place in another file.
+/// Checks a single line, for a caller that reads it from another file and reports its number.
 ///
 /// # Errors
-/// The mistake.
+/// A description of the mistake.
 pub fn check_acl_line(line: &[u8]) -> Result<(), String> {
     add_user(line, &mut Users::default(), &mut AclFile::default())
 }
 
-/// Adds the user of a line to `file`. `users` checks the limits of a cluster.
+/// Adds the user of a line to `file`. `users` collects all users, to check the cluster's limits.
 fn add_user(line: &[u8], users: &mut Users, file: &mut AclFile) -> Result<(), String> {
     if line.len() > LINE_BYTES_MAX {
         return Err(RuleError::TooMuch.to_string());
@@ -70,10 +74,11 @@ fn add_user(line: &[u8], users: &mut Users, file: &mut AclFile) -> Result<(), St
     if file.rules.contains_key(name) {
         return Err("an earlier line has the same user".into());
     }
-    // `default` begins without rights too. It also lets the rules of the line count from 1.
+    // Prepend `reset`, so that even `default` begins without rights. The line's own rules then
+    // count from 1.
     let words = [&b"reset"[..]].into_iter().chain(parts.flat_map(split_rules));
     let rules: Vec<_> = words.map(hashed_rule).collect();
-    // Only nodes themselves make such rules.
+    // Only nodes generate rules that remove a node's own password; a file may not have them.
     if let Some(at) = rules.iter().position(|rule| is_removal_at_node(rule)) {
         return Err(format!("rule {at}: {}", RuleError::Digest));
     }
@@ -92,7 +97,7 @@ fn is_known(rule: &[u8]) -> bool {
     let mut absent = ABSENT_COMMANDS.split(' ').map(str::as_bytes);
     match rule {
         [b'(', inner @ .., b')'] => split_rules(inner).all(is_known),
-        [b'+' | b'-', name @ ..] if absent.any(|it| it.eq_ignore_ascii_case(name)) => true,
+        [b'+' | b'-', name @ ..] if absent.any(|known| known.eq_ignore_ascii_case(name)) => true,
         _ => names_are_known(rule, TABLE),
     }
 }

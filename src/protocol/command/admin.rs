@@ -1,5 +1,8 @@
-//! Commands of tools and operators: MONITOR, BACKUP, SHUTDOWN, CONFIG, SLOWLOG, COMMANDLOG,
-//! LATENCY, MEMORY, DEBUG.
+//! The handlers of the commands for operators and tools: MONITOR, SAVE, BACKUP, SHUTDOWN, CONFIG,
+//! SLOWLOG, COMMANDLOG, LATENCY, MEMORY and DEBUG.
+//!
+//! A handler checks the arguments, and then replies at once or submits a [`NodeRequest`] for the
+//! node to answer.
 
 use std::time::Duration;
 
@@ -36,7 +39,8 @@ pub fn monitor(_: Args<'_>, conn: &mut ConnState) -> Handled {
     ))
 }
 
-/// True if SAVE writes an RDB file. Other nodes have nothing to do: the log has every write.
+/// True if SAVE writes an RDB file. Without `--dump-file` it has nothing to do: the log has every
+/// write.
 fn has_dump_file(conn: &ConnState) -> bool {
     conn.server_info.config.read(setting::DUMP_FILE)
 }
@@ -90,7 +94,9 @@ pub fn backup(args: Args<'_>, _: &mut ConnState) -> Handled {
 /// Redis, the connection ends without a reply.
 pub fn shutdown(args: Args<'_>, conn: &mut ConnState) -> Handled {
     let is_option = |word: &[u8]| {
-        ["nosave", "save", "now", "force"].iter().any(|it| word.eq_ignore_ascii_case(it.as_bytes()))
+        ["nosave", "save", "now", "force"]
+            .iter()
+            .any(|option| word.eq_ignore_ascii_case(option.as_bytes()))
     };
     if args.count() == 2 && args.is(1, "abort") {
         return Err(Reply::error("ERR No shutdown in progress."));
@@ -161,7 +167,7 @@ fn policy_error(reason: impl std::fmt::Display) -> Reply {
     ))
 }
 
-/// Lets the node put the eviction policy into the log, and make the `others` changes.
+/// Submits a new eviction policy for the log, together with the `others` changes of this node.
 fn set_policy(value: &[u8], others: Changes, conn: &ConnState) -> Handled {
     let change: PolicyChange = String::from_utf8_lossy(value).parse().map_err(policy_error)?;
     change.check_databases(conn.server_info.limits.databases).map_err(policy_error)?;
@@ -176,7 +182,7 @@ fn set_policy(value: &[u8], others: Changes, conn: &ConnState) -> Handled {
         // Nothing is evicted at this level anyway.
         return ask(NodeRequest::Configure(others));
     }
-    // The node may still refuse that setting, and the policy could not be taken back.
+    // The node may still refuse `maxclients`, and the policy could then not be reverted.
     if evicts && others.iter().any(|(name, _)| *name == "maxclients") {
         return Err(policy_error("it holds for the whole cluster: set it apart from maxclients"));
     }
@@ -184,7 +190,7 @@ fn set_policy(value: &[u8], others: Changes, conn: &ConnState) -> Handled {
     ask(NodeRequest::ChangePolicy { command: command.to_vec().into(), others })
 }
 
-/// `CONFIG REWRITE`: refused, because a node never writes its settings. The first words are
+/// `CONFIG REWRITE`: refused, because a node never writes its settings. The error begins like
 /// Redis's.
 pub fn config_rewrite(_: Args<'_>, _: &mut ConnState) -> Handled {
     Err(Reply::error("ERR The server is running without a config file that it may write"))
@@ -248,7 +254,7 @@ pub fn commandlog_reset(args: Args<'_>, _: &mut ConnState) -> Handled {
     ask(log_type(args.at(2))?.map_or(NodeRequest::ResetSlowLog, NodeRequest::ResetLargeLog))
 }
 
-/// The log with this name. `None` for that of slow commands.
+/// Parses the name of a log of COMMANDLOG. `None` stands for the slow log.
 fn log_type(word: &[u8]) -> Result<Option<LargePart>, Reply> {
     match lower(word).as_str() {
         "slow" => Ok(None),
@@ -297,7 +303,7 @@ pub fn latency_doctor(_: Args<'_>, _: &mut ConnState) -> Handled {
 
 /// `PFSELFTEST`
 pub fn pfselftest(_: Args<'_>, conn: &mut ConnState) -> Handled {
-    /// The test makes all its elements first.
+    /// The self-test allocates all its elements first.
     const ELEMENTS_BYTES: usize = 1_200_000;
     let _scratch = conn.count_scratch(ELEMENTS_BYTES);
     if !nodesync_base::values::hyperloglog::passes_self_test() {

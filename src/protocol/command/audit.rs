@@ -1,7 +1,7 @@
-//! The commands that the audit log records, and their arguments without secrets.
+//! Decides which commands the audit log records, and redacts the secrets in their arguments.
 //!
-//! A mistyped command can have its password in any place. So the commands that take passwords show
-//! only the words that are valid as something else.
+//! A mistyped command can have its password in any position. So for commands that take passwords,
+//! an argument is shown only if it is valid as something other than a password.
 
 use nodesync_base::types::{PolicyChange, User, is_user_name};
 use nodesync_commands::table::{Args, excerpt};
@@ -16,7 +16,7 @@ use crate::server::parameters::{POLICY, Parameters};
 /// The most arguments of an event.
 const ARGS_MAX: usize = 32;
 
-/// A longer word is hidden without a check.
+/// A longer argument is redacted without a check.
 const CHECKED_BYTES_MAX: usize = 1 << 10;
 
 fn kind_of(spec: &CommandSpec, args: Args<'_>) -> Option<AuditKind> {
@@ -36,7 +36,7 @@ fn kind_of(spec: &CommandSpec, args: Args<'_>) -> Option<AuditKind> {
     })
 }
 
-/// The event of an admitted call, if the audit log records it.
+/// The audit event for an admitted command. `None` if the audit log does not record the command.
 pub fn call_event(conn: &ConnState, spec: &CommandSpec, args: Args<'_>) -> Option<AuditEvent> {
     let mut event = conn.audit_event(kind_of(spec, args)?, spec.name)?;
     let args = args.behind(spec.name.split('|').count());
@@ -49,11 +49,11 @@ pub fn call_event(conn: &ConnState, spec: &CommandSpec, args: Args<'_>) -> Optio
                 false
             }
             "acl|setuser" if at > 0 => is_rule(word),
-            // Misplaced quotes make one word of a name and its rules.
+            // Misplaced quotes can join a name and its rules, with a password, into one word.
             "acl|setuser" | "acl|deluser" => str::from_utf8(word).is_ok_and(is_user_name),
-            // A URL in the place of the host may have a password.
+            // A URL given as the host may contain a password.
             "replicaof" | "slaveof" => !word.contains(&b'@') && !word.contains(&b'/'),
-            // The payload has the text of libraries.
+            // The payload contains the source code of libraries.
             "function|restore" => at > 0,
             _ => true,
         };
@@ -65,14 +65,14 @@ pub fn call_event(conn: &ConnState, spec: &CommandSpec, args: Args<'_>) -> Optio
     Some(event)
 }
 
-/// Records a call that lacks a right, without any of its values.
+/// Records an ACL denial in the audit log, without the command's values.
 #[cold]
 pub fn audit_denial(conn: &ConnState, spec: &CommandSpec, denied: Denied<'_>) {
     let Some(event) = conn.audit_event(AuditKind::Denied, spec.name) else { return };
     let args = vec![denied.reason.as_str().into(), shortened(denied.object)];
     let event = AuditEvent { args, result: "NOPERM".into(), ..event };
     if conn.is_script {
-        // The script may run again, so its events wait for the run that counts.
+        // The script may run again, so hold its events back until the final execution.
         *conn.script_denial.lock() = Some(Box::new(event));
     } else {
         event.record();

@@ -1,4 +1,8 @@
-//! A command that waits until one of its keys has an element: BLPOP, XREAD and their relatives.
+//! Describes a blocked BLPOP, XREAD or similar command, so that the node can retry it when one of
+//! its keys gets an element.
+//!
+//! A [`BlockingPop`] has the keys to watch and the encoded command. It also keeps the client's
+//! request and user, because the user's rights are checked again when the client is served.
 
 use std::fmt;
 use std::sync::Arc;
@@ -12,16 +16,18 @@ use nodesync_commands::{Blocking, Command, ReadFrom};
 
 use crate::connection::state::{Account, ConnState};
 
-/// A pop that waits until one of its keys has an element. XREAD is one that takes nothing away.
+/// A command that waits until one of its keys has an element. XREAD counts as a pop that removes
+/// nothing.
 #[derive(Debug, PartialEq, Eq)]
 pub struct BlockingPop {
-    /// The stored names of the keys, in the order in which they are looked at.
+    /// The stored names (with the database prefix) of the keys, in the order in which they are
+    /// tried.
     pub keys: Vec<Key>,
-    /// What it waits for at each of them.
+    /// What the command waits for at each key.
     pub awaited: Vec<Awaited>,
     /// The encoded command that pops. Its outcome is nil if no key has an element.
     pub command: Bytes,
-    /// The most elements that it takes: 0 if it only reads.
+    /// The most elements that the command removes; 0 if it only reads.
     pub count: u64,
     call: Option<Arc<PopCall>>,
 }
@@ -49,7 +55,7 @@ impl fmt::Debug for PopCall {
 }
 
 impl BlockingPop {
-    /// The pop that repeats a command until it has an outcome.
+    /// A pop that retries `command` until it finds an element.
     pub fn new(command: &Command<'_>) -> BlockingPop {
         let Blocking { keys, count } = command.blocking();
         // A client may stay blocked for long, so nothing here has spare capacity.
@@ -59,26 +65,27 @@ impl BlockingPop {
         BlockingPop { keys, awaited, command, count, call: None }
     }
 
-    /// The same pop for the client that has sent this request.
+    /// Attaches the client's request and user, for a later check of the rights.
     pub fn called_by(self, conn: &ConnState, args: Args<'_>) -> BlockingPop {
         let (request, words) = args.to_owned();
         let (user, users) = (conn.profile.user.clone(), conn.server_info.access.users.clone());
         BlockingPop { call: Some(Arc::new(PopCall { request, words, user, users })), ..self }
     }
 
-    /// The request of its client.
+    /// The client's original request.
     pub(crate) fn request(&self) -> Option<Args<'_>> {
         self.call.as_ref().map(|call| Args::new(&call.request, &call.words))
     }
 
-    /// The present rights of its client; `None` if the user is deleted.
+    /// The present rights of the client's user; `None` if the user is deleted.
     pub(crate) fn rights(&self) -> Option<Arc<User>> {
         self.call.as_ref().and_then(|call| call.users.get().get(call.user.name()))
     }
 
-    /// Its memory.
+    /// The memory of the pop, including the struct itself.
     pub fn own_bytes(&self) -> usize {
-        let call = |it: &PopCall| size_of_val(it) + it.request.len() + size_of_val(&it.words[..]);
+        let call =
+            |call: &PopCall| size_of_val(call) + call.request.len() + size_of_val(&call.words[..]);
         let key = |(key, awaited): (&Key, &Awaited)| {
             let group_len = awaited.group().map_or(0, Bytes::len);
             size_of::<(Key, Awaited)>() + key.record_bytes() + group_len
@@ -92,7 +99,7 @@ impl BlockingPop {
         Command::decode(&mut Reader::new(&self.command)).expect("this process has encoded it")
     }
 
-    /// Its keys, and what it waits for at each.
+    /// Each key, and what the command waits for there.
     pub fn wants(&self) -> impl Iterator<Item = (&Key, &Awaited)> {
         self.keys.iter().zip(&self.awaited)
     }
@@ -102,7 +109,7 @@ impl BlockingPop {
         self.count == 0
     }
 
-    /// True for XREADGROUP. Even an attempt that finds nothing makes the consumer.
+    /// True for XREADGROUP. Even an attempt that finds nothing creates the consumer.
     pub fn is_of_consumer(&self) -> bool {
         self.awaited.first().is_some_and(|awaited| awaited.group().is_some())
     }
@@ -112,7 +119,8 @@ impl BlockingPop {
         matches!(self.awaited.first(), Some(Awaited::Claimable(..)))
     }
 
-    /// The same XREAD behind these ids, which its first attempt has found for `$` and `+`.
+    /// A copy of this XREAD that reads after `ids`, to which its first attempt has resolved `$` and
+    /// `+`.
     pub fn behind(&self, ids: &[Value]) -> BlockingPop {
         let mut command = self.decoded();
         if let Command::XRead(read) = &mut command {

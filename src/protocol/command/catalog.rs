@@ -1,7 +1,8 @@
-//! Answers about the table of commands: COMMAND and the HELP of families.
+//! Clients learn arities, flags and key positions from COMMAND. This file derives its replies, each
+//! command's ACL categories, and the HELP of containers such as CLIENT from the command table.
 //!
-//! Every handler gets the table as an argument. So the table names its handlers, and they do not
-//! import the table.
+//! Every handler gets the table as an argument. The table names its handlers, so importing it here
+//! would make a cycle.
 
 use std::collections::BTreeSet;
 
@@ -122,7 +123,7 @@ fn keys(args: Args<'_>, table: Table) -> Result<Vec<(&[u8], Usage)>, Reply> {
     Ok(keys.map(|(word, keys)| (args.at(word), keys.usage_in(args))).collect())
 }
 
-/// The HELP of a family, such as `CLIENT HELP`
+/// The HELP subcommand of a container, such as `CLIENT HELP`.
 pub fn help(args: Args<'_>, table: Table) -> Answer {
     let Some(family) = lookup(table, args.at(0)) else {
         return Err(syntax_error());
@@ -138,7 +139,7 @@ pub fn help(args: Args<'_>, table: Table) -> Answer {
     Ok(Reply::Array(lines))
 }
 
-/// The words of `text` as COMMAND shows flags.
+/// The words of `text` as a set of simple strings, the form of COMMAND's flags.
 fn words(text: &'static str) -> Reply {
     Reply::Set(text.split_ascii_whitespace().map(Reply::Simple).collect())
 }
@@ -162,7 +163,7 @@ fn description(spec: &'static CommandSpec) -> Reply {
     ])
 }
 
-/// The access categories of Redis's core, in its order. A row may name others.
+/// The ACL categories of Redis's core, in Redis's order. A row may name others.
 #[rustfmt::skip]
 const CORE_CATEGORIES: [&str; 21] = [
     "@keyspace", "@read", "@write", "@set", "@sortedset", "@list", "@hash", "@string", "@bitmap",
@@ -170,7 +171,7 @@ const CORE_CATEGORIES: [&str; 21] = [
     "@dangerous", "@connection", "@transaction", "@scripting",
 ];
 
-/// True if a command belongs to an access category. Its flags, its group and its row decide that.
+/// True if a command is in an ACL category, by its flags, its group or its row.
 pub fn is_in(spec: &CommandSpec, category: &str) -> bool {
     let is_implied = match category {
         "@read" => spec.has_flag("readonly"),
@@ -184,7 +185,7 @@ pub fn is_in(spec: &CommandSpec, category: &str) -> bool {
     is_implied || own_categories(spec).split(' ').any(|own| own == category)
 }
 
-/// The categories in a command's row, or that of its group.
+/// The categories that a command's row names, or else the category of its group.
 fn own_categories(spec: &CommandSpec) -> &'static str {
     spec.categories.unwrap_or(match spec.group {
         "bitmap" => "@bitmap",
@@ -205,7 +206,7 @@ fn own_categories(spec: &CommandSpec) -> &'static str {
     })
 }
 
-/// The categories in a command's row that only its family has.
+/// The categories in a command's row that Redis's core lacks.
 fn family_categories(spec: &CommandSpec) -> impl Iterator<Item = &'static str> + use<> {
     own_categories(spec).split_ascii_whitespace().filter(|own| !CORE_CATEGORIES.contains(own))
 }
@@ -215,14 +216,15 @@ fn categories(spec: &CommandSpec) -> Vec<&'static str> {
     core.chain(family_categories(spec)).collect()
 }
 
-/// All access categories.
+/// All ACL categories.
 pub fn all_categories(table: Table) -> Vec<&'static str> {
     let of_families: BTreeSet<_> = all(table).flat_map(family_categories).collect();
     CORE_CATEGORIES.into_iter().chain(of_families).collect()
 }
 
-/// First key, last key and step, for clients that know no key specifications. As in Redis
-/// (`populateCommandLegacyRangeSpec`), they cover all ranges that follow one another.
+/// The first key, the last key and the step, for clients that know no key specifications.
+///
+/// As in Redis (`populateCommandLegacyRangeSpec`), adjacent ranges are merged.
 fn key_range(keys: &[KeySpec]) -> (usize, isize, usize) {
     let mut covered = (0, 0, 0);
     for spec in keys {
@@ -286,7 +288,8 @@ fn docs(spec: &'static CommandSpec) -> Reply {
     ];
     let arguments = arguments(spec.syntax);
     if !arguments.is_empty() {
-        // The keys stand in the order of their specifications. The last one describes all others.
+        // The key arguments are in the order of their specifications. The last specification covers
+        // all remaining keys.
         let last = spec.keys.len().saturating_sub(1);
         let mut specs = (0..).map(|index: usize| index.min(last));
         let arguments = arguments.iter().map(|argument| argument.reply(&mut specs)).collect();

@@ -1,4 +1,7 @@
-//! CLIENT: commands about the client connections of this node.
+//! The handlers of the CLIENT subcommands, except those of client-side caching (`tracking.rs`).
+//!
+//! A subcommand about the calling connection changes its [`ConnState`] and replies at once. A
+//! subcommand about other connections submits a [`NodeRequest`], because only the node knows them.
 
 use nodesync_base::types::EndpointKind;
 use nodesync_commands::table::{Args, Reply, excerpt, integer, misused, syntax_error};
@@ -25,8 +28,9 @@ pub fn getname(_: Args<'_>, conn: &mut ConnState) -> Handled {
 
 /// `CLIENT SETNAME name`: an empty name removes it.
 pub fn setname(args: Args<'_>, conn: &mut ConnState) -> Handled {
-    // The Sentinels of a former source may know this node as a replica. They would promote it, or
-    // send it REPLICAOF and kill its clients. They leave alone a server that they cannot reach.
+    // The Sentinels of a Redis that this cluster once replicated may know this node as a replica.
+    // They would promote it, or send it REPLICAOF and kill its clients. So close their connections:
+    // they leave alone a server that they cannot reach.
     if is_name_of_sentinel(args.at(2)) {
         conn.closing = true;
         return Err(Reply::error("ERR Redis Sentinel may not manage a NodeSync node"));
@@ -82,7 +86,8 @@ pub fn no_evict(args: Args<'_>, conn: &mut ConnState) -> Handled {
 /// `CLIENT MAINT_NOTIFICATIONS ON|OFF [moving-endpoint-type type]` (Redis Enterprise): before the
 /// node stops, it tells the client to reconnect, and where.
 pub fn maint_notifications(args: Args<'_>, conn: &mut ConnState) -> Handled {
-    // With open discovery only. redis-py ignores ERR here, but fails after NOAUTH.
+    // Only open discovery lets an unauthenticated client get here. Reply with ERR: redis-py ignores
+    // that, but fails after NOAUTH.
     if !conn.profile.is_authenticated {
         return Err(Reply::error("ERR only an authenticated client can be notified"));
     }
@@ -102,8 +107,8 @@ pub fn maint_notifications(args: Args<'_>, conn: &mut ConnState) -> Handled {
         return Err(Reply::error("ERR only a client of RESP3 can be notified: see HELLO"));
     }
     let info = &conn.server_info;
-    // A client that is promised an address no longer looks for one itself. So refuse if there is
-    // none: then the client reconnects as to any server.
+    // A client that is promised an address no longer looks for one itself. So refuse if the node
+    // knows no address; the client then reconnects in its usual way.
     if let MoveNotice::Address(kind) = notice
         && is_on
         && !info.endpoints.lead_away(info.node, kind)
@@ -125,7 +130,7 @@ pub fn reply(args: Args<'_>, conn: &mut ConnState) -> Handled {
         _ if args.is(2, "on") => Replies::On,
         _ if args.is(2, "off") => Replies::Off,
         Replies::Off if args.is(2, "skip") => Replies::Off,
-        // This command's own reply, and the next one.
+        // Skip this command's own reply, and the next reply.
         _ if args.is(2, "skip") => Replies::Skip(2),
         _ => return Err(syntax_error()),
     };
@@ -159,7 +164,7 @@ pub fn unblock(args: Args<'_>, _: &mut ConnState) -> Handled {
         _ => return Err(misused(args)),
     };
     let id = integer(args.at(2))?;
-    // No client has a negative number.
+    // No client has a negative id.
     u64::try_from(id)
         .map_or_else(|_| now(Reply::Integer(0)), |id| ask(NodeRequest::Unblock(id, how)))
 }
@@ -174,9 +179,10 @@ pub fn kill(args: Args<'_>, conn: &mut ConnState) -> Handled {
     ask(NodeRequest::Kill { victims: ClientFilter::parse(args, true, conn)?, is_one: false })
 }
 
-/// `CLIENT CAPA capability …` (Valkey 8). As in Valkey, an unknown one is no error. Every node
-/// takes writes, so no client needs its ability to follow a redirect. `cancel-on-close` is
-/// NodeSync's own: see `service/shell/cancellation.rs`.
+/// `CLIENT CAPA capability …` (Valkey 8). As in Valkey, an unknown capability is no error.
+///
+/// Every node takes writes, so no client has to follow a redirect. `cancel-on-close` is NodeSync's
+/// own capability: see `service/shell/cancellation.rs`.
 pub fn capa(args: Args<'_>, conn: &mut ConnState) -> Handled {
     let names = |capability| (2..args.count()).any(|at| args.is(at, capability));
     conn.profile.follows_redirects |= names("redirect");

@@ -1,4 +1,5 @@
-//! The filters of CLIENT LIST and CLIENT KILL, with those of Valkey 9.
+//! Parses the filters of CLIENT LIST and CLIENT KILL, including those of Valkey 9, into a
+//! [`ClientFilter`]. The node then tests each of its connections against the filter.
 
 use nodesync_base::types::parse_integer;
 use nodesync_commands::table::{Args, Reply, excerpt, parse_u64, syntax_error};
@@ -11,47 +12,48 @@ const FIELDS: [&str; 8] = ["addr", "laddr", "ip", "name", "lib-name", "lib-ver",
 /// The flags that a connection can have in Valkey.
 const FLAGS: &[u8] = b"OSMPxbtRBdcuAUreTIiEN";
 
-/// The most conditions of a request. Each is tried on each connection.
+/// The most conditions of a request. Each condition is tested on each connection.
 const TESTS_MAX: usize = 64;
 
-/// The kinds of client connections, in Redis's words.
+/// The types of client connections, as in the TYPE filter.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ClientKind {
-    /// It sends commands.
+    /// A client that sends commands.
     Normal,
-    /// It listens to channels.
+    /// A subscriber.
     PubSub,
-    /// It has sent PSYNC.
+    /// A client that has sent PSYNC.
     Replica,
-    /// It is the node's master. The link of REPLICAOF is no client, so there is none.
+    /// The node's master. No connection has this type, because the link of REPLICAOF is not a
+    /// client.
     Master,
 }
 
 /// A condition on a connection.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ClientTest {
-    /// It has one of these numbers, which are sorted.
+    /// The connection has one of these ids, which are sorted.
     Id(Vec<u64>),
-    /// It is of this kind.
+    /// The connection is of this type.
     Kind(ClientKind),
-    /// Its field of CLIENT LIST with this name, or its `ip`, has this value.
+    /// The named field of CLIENT LIST, or `ip`, has this value.
     Field(&'static str, String),
-    /// It has been open for at least this many seconds.
+    /// The connection has been open for at least this many seconds.
     Age(u64),
-    /// It has been idle for at least this many seconds.
+    /// The connection has been idle for at least this many seconds.
     Idle(u64),
-    /// It has all these flags.
+    /// The connection has all these flags.
     Flags(String),
-    /// It has all these capabilities.
+    /// The connection has all these capabilities.
     Capa(String),
 }
 
-/// A choice of connections.
+/// The conditions that select connections for CLIENT LIST or CLIENT KILL.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ClientFilter {
     /// The conditions, each with the result that it must have.
     pub tests: Vec<(ClientTest, bool)>,
-    /// True to leave out the client that asks.
+    /// SKIPME: true to leave out the calling client.
     pub skip_self: bool,
 }
 
@@ -76,7 +78,8 @@ impl ClientFilter {
                 parse_test(&option, value, conn)?
             };
             let holds = !option.starts_with("not-");
-            // As in Redis, a filter replaces an earlier one. But no spared client may be killed.
+            // As in Redis, a repeated filter replaces the earlier one. NOT- filters add up instead,
+            // so that no client is killed that one of them spares.
             match options.iter().position(|earlier| *earlier == option) {
                 Some(earlier) if holds => filter.tests[earlier].0 = test,
                 _ if options.len() == TESTS_MAX => {
@@ -92,8 +95,9 @@ impl ClientFilter {
     }
 }
 
-/// The numbers from word `first` on, of which there must be one. `is_list_id`: the errors are
-/// those of Redis for `CLIENT LIST ID`, which also takes 0.
+/// Parses one or more client ids, from word `first` on.
+///
+/// With `is_list_id`, the errors are those of Redis's `CLIENT LIST ID`, which also accepts 0.
 fn parse_ids(args: Args<'_>, first: usize, is_list_id: bool) -> Result<Vec<u64>, Reply> {
     let mut ids: Vec<u64> = args.rest(first).map_while(parse_u64).collect();
     ids.sort_unstable();
@@ -101,7 +105,7 @@ fn parse_ids(args: Args<'_>, first: usize, is_list_id: bool) -> Result<Vec<u64>,
         None | Some(0) if !is_list_id => {
             Err(Reply::error("ERR client-id should be greater than 0"))
         }
-        // A single word after the numbers can be no filter.
+        // A single word after the ids cannot be a filter, so it is a bad id.
         lowest if lowest.is_none() || is_list_id && first + ids.len() + 1 == args.count() => {
             Err(Reply::error("ERR Invalid client ID"))
         }
@@ -124,8 +128,8 @@ fn parse_test(option: &str, value: &[u8], conn: &ConnState) -> Result<ClientTest
         if value.iter().all(|letter| known.contains(letter)) {
             return Ok(known
                 .iter()
-                .filter(|it| value.contains(it))
-                .map(|it| *it as char)
+                .filter(|letter| value.contains(letter))
+                .map(|letter| *letter as char)
                 .collect());
         }
         let filter = if name == option { "provided" } else { upper.as_str() };

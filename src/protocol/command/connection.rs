@@ -1,5 +1,9 @@
-//! Commands about the connection itself, which the session answers at once, and questions that only
-//! the node can answer.
+//! The handlers of the basic commands that touch no key: AUTH, HELLO, PING, RESET, INFO, ROLE, WAIT
+//! and others.
+//!
+//! A command about the connection changes its [`ConnState`] and replies at once. A command that
+//! only the node can answer returns a [`NodeRequest`]. The other handler files share [`now`] and
+//! [`ask`] for these two cases.
 
 use std::sync::Arc;
 
@@ -24,6 +28,7 @@ use crate::server::shard::ShardQuery;
 /// Longest client name, library name or library version, in bytes. Redis has no such limit.
 const NAME_BYTES_MAX: usize = 1024;
 
+/// Answers the command at once.
 pub(super) fn now(reply: Reply) -> Handled {
     Ok(Response::Now(reply, ReplyShape::Plain))
 }
@@ -33,8 +38,9 @@ fn status(reply: Reply) -> Handled {
     Ok(Response::Now(reply, ReplyShape::Status))
 }
 
-pub(super) fn ask(question: NodeRequest) -> Handled {
-    Ok(Response::Ask(question, ReplyShape::Plain))
+/// Hands the command to the node, whose answer is the reply.
+pub(super) fn ask(request: NodeRequest) -> Handled {
+    Ok(Response::Ask(request, ReplyShape::Plain))
 }
 
 /// The consistency mode with this name, in upper or lower case; an error is the reply.
@@ -59,7 +65,8 @@ pub fn consistency(args: Args<'_>, conn: &mut ConnState) -> Handled {
 
 /// `READONLY`
 pub fn readonly(_: Args<'_>, conn: &mut ConnState) -> Handled {
-    // Redis ignores it at a master, so some clients send it everywhere and expect the latest data.
+    // Redis ignores READONLY at a master. So some clients send it to every node and still expect
+    // the latest data; `ignore-readonly` serves them.
     conn.set_readonly(!conn.server_info.config.read(setting::IGNORE_READONLY));
     now(Reply::OK)
 }
@@ -73,7 +80,7 @@ pub fn readwrite(_: Args<'_>, conn: &mut ConnState) -> Handled {
 /// `PING [message]`
 pub fn ping(args: Args<'_>, conn: &mut ConnState) -> Handled {
     match args.count() {
-        // A client that listens to channels in RESP2 expects only arrays.
+        // A subscriber in RESP2 expects only arrays.
         count @ (1 | 2) if conn.only_listens() => {
             let message = if count == 2 { Reply::bulk(args.at(1)) } else { Reply::text("") };
             now(Reply::Array(vec![Reply::text("pong"), message]))
@@ -141,7 +148,7 @@ fn as_slot(number: i64) -> Option<u16> {
     (0..SLOTS.into()).contains(&number).then_some(number as u16)
 }
 
-/// `ASKING`: nothing to do, because a slot has one owner at each moment, and no reply is ASK.
+/// `ASKING`: does nothing, because a slot always has one owner and no node replies with ASK.
 pub fn asking(_: Args<'_>, _: &mut ConnState) -> Handled {
     now(Reply::OK)
 }
@@ -171,19 +178,21 @@ pub fn authenticate(name: &[u8], password: &[u8], conn: &mut ConnState) -> Resul
         return authenticate_by_node(name, password, conn);
     }
     let (users, node) = (conn.server_info.access.users.get(), conn.server_info.password_digest());
-    let user = str::from_utf8(name).ok().and_then(|it| Some((it, users.effective(it, node)?)));
+    let user =
+        str::from_utf8(name).ok().and_then(|name| Some((name, users.effective(name, node)?)));
     // Hash the password also for an unknown user, so that the time does not show whether the user
     // exists.
     let guess = Password::new(password);
     let is_right =
         |(_, user): &(&str, Arc<User>)| user.is_on && user.accepts(&guess.digest(), node.as_ref());
-    // An unknown name may be a password in the wrong place.
+    // Keep an unknown name out of the audit log: it may be a misplaced password.
     let known_name = user.as_ref().map_or("", |(name, _)| *name);
-    // A session holds the stored user: any other would look to it like a change of its rights.
+    // Keep the stored user, not the effective one. A different object would later look like a
+    // change of rights.
     let stored = user.filter(is_right).and_then(|(name, _)| Some((name, users.get(name)?)));
     let Some((name, user)) = stored else {
         conn.audit_login("auth", known_name, "WRONGPASS");
-        // Without passwords there is nothing to guess.
+        // Without any password there is nothing to guess, so neither delay nor log the client.
         if !users.is_default() || !is_open(conn) {
             conn.note_wrong_password();
             conn.note_refusal(Reason::Auth, b"AUTH", name);
@@ -196,8 +205,9 @@ pub fn authenticate(name: &[u8], password: &[u8], conn: &mut ConnState) -> Resul
     Ok(())
 }
 
-/// While the node does not know its users yet, lets a client with the node's own password ask about
-/// its health. The connection ends once the node knows the users.
+/// Authenticates with the node's own password, while the node does not know its users yet.
+///
+/// The client may then send health checks. Its connection closes once the node knows the users.
 fn authenticate_by_node(name: &[u8], password: &[u8], conn: &mut ConnState) -> Result<(), Reply> {
     let node = conn.server_info.password_digest();
     let first = Users::default().get(Users::DEFAULT).unwrap_or_default();
@@ -286,7 +296,7 @@ fn hello_reply(conn: &ConnState) -> Reply {
     Reply::fields(fields)
 }
 
-/// A name that CLIENT LIST can print; `subject` begins the error text.
+/// Checks that CLIENT LIST can print `name`. `subject` begins the error text.
 pub(super) fn printable_name(name: &[u8], subject: &str) -> Result<String, Reply> {
     if name.len() > NAME_BYTES_MAX {
         return Err(Reply::error(format!(
@@ -371,7 +381,7 @@ pub fn waitaof(args: Args<'_>, _: &mut ConnState) -> Handled {
     })
 }
 
-/// A time-out in milliseconds.
+/// Parses a time-out in milliseconds.
 pub(super) fn parse_timeout(word: &[u8]) -> Result<u64, Reply> {
     let timeout = parse_integer(word)
         .ok_or_else(|| Reply::error("ERR timeout is not an integer or out of range"))?;

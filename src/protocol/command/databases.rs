@@ -1,4 +1,5 @@
-//! SELECT, and the arguments of MOVE, COPY and SWAPDB that name a database.
+//! Parses the database numbers of SELECT, MOVE, COPY and SWAPDB, and checks them against
+//! `--databases`. The handler of SELECT is here too.
 
 use nodesync_base::types::Database;
 use nodesync_commands::table::{Args, Reply, integer, no_such_database, syntax_error};
@@ -30,8 +31,8 @@ pub fn named(word: &[u8], limits: &Limits) -> Result<Database, Reply> {
 pub fn select(args: Args<'_>, conn: &mut ConnState) -> Handled {
     integer(args.at(1))?;
     let selected = named(args.at(1), &conn.server_info.limits);
-    // ioredis ignores the error and continues. Its keys must not end up in another database, so
-    // refuse all commands until it selects one that exists.
+    // ioredis ignores a failed SELECT and continues. Its keys must not end up in another database,
+    // so refuse all commands until it selects a database that exists.
     conn.has_lost_database = selected.is_err();
     conn.select(selected?);
     conn.selecting = 0..0;

@@ -1,4 +1,7 @@
-//! FCALL and the family FUNCTION: from arguments to the [`Step`] of a job, or to a question.
+//! Parses FCALL and the FUNCTION subcommands.
+//!
+//! Most become a [`Step`], which the Lua interpreter runs later. FUNCTION KILL and STATS must not
+//! wait for a running function, so they become a [`NodeRequest`].
 
 use bytes::Bytes;
 use nodesync_base::types::libraries::Libraries;
@@ -95,7 +98,7 @@ pub fn list(args: Args<'_>) -> Result<Step, Reply> {
     Ok(Step::Library(LibraryStep::List { pattern: pattern.map(Bytes::copy_from_slice), with_code }))
 }
 
-/// A word as an error quotes it. It may well be a library, of several lines.
+/// An argument as an error quotes it, on one line. The argument may be a library's source code.
 fn one_line(args: Args<'_>, index: usize) -> String {
     excerpt(args.at(index)).replace(['\r', '\n'], " ")
 }
@@ -110,7 +113,7 @@ pub fn kill(_: Args<'_>, _: &mut ConnState) -> Handled {
     ask(NodeRequest::KillScript { is_function: true })
 }
 
-/// `FUNCTION STATS`. It is no step, because it must not wait for the function that runs.
+/// `FUNCTION STATS`. The node answers it, because a step would wait for the running function.
 pub fn stats(_: Args<'_>, _: &mut ConnState) -> Handled {
     ask(NodeRequest::FunctionStats)
 }

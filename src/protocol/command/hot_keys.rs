@@ -1,4 +1,7 @@
-//! HOTKEYS: from arguments to a question. The texts of the errors are those of Redis 8.8.
+//! Parses HOTKEYS, which finds the keys that cost a node the most time or traffic.
+//!
+//! The node does the counting, so each subcommand becomes a [`NodeRequest`]. The error texts are
+//! those of Redis 8.8.
 
 use std::time::Duration;
 
@@ -50,7 +53,7 @@ pub fn start(args: Args<'_>, _: &mut ConnState) -> Handled {
     ask(NodeRequest::HotKeys(HotKeysRequest::Start(options)))
 }
 
-/// A number from 1 to `max`.
+/// Parses a number from 1 to `max`. `complaint` is the error for any other word.
 fn up_to(word: &[u8], max: u32, complaint: &'static str) -> Result<u32, Reply> {
     let number = parse_integer(word).and_then(|number| u32::try_from(number).ok());
     number.filter(|number| (1..=max).contains(number)).ok_or(Reply::error(complaint))

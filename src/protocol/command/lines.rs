@@ -1,4 +1,5 @@
-//! What the line protocol needs from the table: where the words of a command end, and HELP.
+//! The line protocol, for telnet and netcat, needs two things from the command table: whether a
+//! command takes the rest of its line as one value, and the texts for HELP.
 
 use std::collections::BTreeSet;
 
@@ -17,8 +18,10 @@ pub fn tail_of(name: &[u8]) -> Tail {
     }
 }
 
-/// The reply to HELP, which Redis does not have: the first steps and the families, the commands of
-/// a family, or the arguments of a command.
+/// The reply to HELP, which Redis does not have.
+///
+/// Without a topic it lists the first commands to try and the families. `@family` lists a family's
+/// commands, and a command's name shows its arguments.
 pub fn help(topic: Option<&[u8]>) -> Reply {
     let text = match topic {
         None => format!(
@@ -51,7 +54,7 @@ fn families() -> String {
     format!("@{}", sorted(TABLE.iter().map(|spec| spec.group)).join(" @"))
 }
 
-/// These names in order, each once.
+/// Sorts `names`, and removes duplicates.
 fn sorted<'a>(names: impl Iterator<Item = &'a str>) -> Vec<&'a str> {
     names.collect::<BTreeSet<_>>().into_iter().collect()
 }

@@ -1,4 +1,5 @@
-//! MEMBER: lists and changes the members of the cluster.
+//! The handlers of MEMBER, by which operators and joining nodes list and change the members of a
+//! Raft group. Each handler checks its arguments, and submits a [`NodeRequest`] to the node.
 
 use nodesync_base::types::{MemberChange, NodeId};
 use nodesync_commands::table::{Args, Reply, parse_u64, syntax_error};
@@ -46,7 +47,7 @@ pub fn confirm_move(_: Args<'_>, _: &mut ConnState) -> Handled {
 /// `MEMBER JOIN|JOINSTANDBY id directory address`: a new node asks to become a member. `directory`
 /// is the random number of its data directory.
 pub fn join(args: Args<'_>, _: &mut ConnState) -> Handled {
-    // This can be any number of 64 bits, and `parse_u64` takes only 63.
+    // The number may use all 64 bits, and `parse_u64` accepts only 63.
     let directory = std::str::from_utf8(args.at(3)).ok().and_then(|text| text.parse().ok());
     let directory = directory.filter(|number| *number != 0);
     let directory = directory.ok_or_else(|| Reply::error("ERR invalid number of a directory"))?;

@@ -1,4 +1,5 @@
-//! MIGRATE: from arguments to a question for the node, which talks with the target.
+//! Parses MIGRATE, which moves keys to another server. The node talks to the target, so the command
+//! becomes a [`NodeRequest`].
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -18,18 +19,18 @@ use crate::server::renames::original_name;
 /// The position of the first option.
 const OPTIONS_AT: usize = 6;
 
-/// No option follows KEYS, so a key may have the name of one.
+/// The KEYS option. It takes all remaining words, so a key may be spelled like an option.
 const KEYS_OPTION: OptionValue = OptionValue {
     name: "keys",
     from: OPTIONS_AT,
     values: &[("auth", 1), ("auth2", 2), ("keys", u32::MAX as usize / 2)],
 };
 
-/// The single key, or all words after KEYS.
+/// The key specifications of MIGRATE: the single key, or all words after KEYS.
 pub const MIGRATED_KEYS: &[KeySpec] =
     &[key(3, "RW access delete").unless(&KEYS_OPTION), all_behind(KEYS_OPTION, "RW access delete")];
 
-/// Redis's time-out for a client that names none above 0.
+/// The time-out if the client gives 0 or less, as in Redis.
 const TIMEOUT_DEFAULT: Duration = Duration::from_secs(1);
 
 /// `MIGRATE host port key|"" db timeout [COPY] [REPLACE] [AUTH password|AUTH2 user password]
@@ -72,7 +73,8 @@ pub fn migrate(args: Args<'_>, conn: &mut ConnState) -> Handled {
     let database = integer(args.at(4))?;
     let port = integer(args.at(2))?.try_into().map_err(|_| not_an_integer())?;
     let host = String::from_utf8_lossy(args.at(1)).into_owned();
-    // No key has a reserved name. The deletion of a repeated key would look like a change of it.
+    // Skip reserved names, which no key has. Skip repeated keys too: the first deletion would look
+    // like a concurrent change.
     let mut seen = BTreeSet::new();
     keys.retain(|key| !Database::is_reserved(key) && seen.insert(*key));
     let keys = keys.into_iter().map(|key| conn.profile.database.qualify(key)).collect();

@@ -1,5 +1,7 @@
-//! The commands of Redis 8.8 and Valkey 9.1 that a node lacks. Existing ACL rules and
-//! `rename-command` lines name them, but a mistyped name must remain an error.
+//! Lists the commands of Redis 8.8 and Valkey 9.1 that NodeSync lacks.
+//!
+//! Existing ACL rules and `rename-command` lines name such commands, and must be accepted. A
+//! mistyped name must remain an error.
 //!
 //! `tests/processes/redis_conf` tries all names that those servers have.
 
@@ -19,7 +21,7 @@ const NAMES: &str = "\
     timeseries.refreshcluster trimslots vadd vcard vdim vemb vgetattr vinfo vismember vlinks \
     vrandmember vrange vrem vsetattr vsim xidmprecord";
 
-/// True for such a command, `command|subcommand` or `@category`.
+/// True if `name` is a missing command, `command|subcommand` or `@category`.
 pub fn is_missing(name: &[u8]) -> bool {
     NAMES.split(' ').any(|known| name.eq_ignore_ascii_case(known.as_bytes()))
 }

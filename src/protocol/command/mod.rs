@@ -1,14 +1,18 @@
-//! The one table of commands, which serves both protocols and answers COMMAND.
+//! The command table, and the handlers of all commands that do not read or write keys.
 //!
-//! It joins the rows of `commands` with those of the commands that need no store. The function of
-//! such a command belongs into `connection` or `client` if it concerns the session or asks the
-//! node, `pubsub` for channels, `tracking` for caching, `scripting` for scripts, `admin` for tools
-//! and operators, `catalog` if it describes the table, and `acl` for users. `rights` decides which
-//! user may call what; `reach` tells a tool which keys a request concerns.
+//! One table serves both protocols and answers COMMAND. It joins the rows of the crate `commands`
+//! with the rows in `table/`. The handlers are sorted by subject:
 //!
-//! A handler returns a reply, a [`NodeRequest`] for the node, or a [`Step`] for the interpreter of
-//! scripts. `spec` knows no command, the handlers use it, and `table` names the handlers. Only
-//! `catalog` and `acl` need the finished table; they get it as an argument.
+//! - `connection` and `client`: the connection itself, and simple requests to the node
+//! - `pubsub` and `tracking`: channels and client-side caching
+//! - `scripting` and `functions`: Lua
+//! - `admin`: commands for operators and tools
+//! - `catalog`: COMMAND
+//! - `acl`: users; `rights` decides which user may call which command
+//!
+//! A handler returns a reply, a [`NodeRequest`] for the node, or a [`Step`] for the Lua
+//! interpreter. `spec` defines these handler types, the handlers import `spec`, and `table` imports
+//! the handlers. `catalog` and `acl` need the finished table, so they get it as an argument.
 
 mod acl;
 mod acl_file;

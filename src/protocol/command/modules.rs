@@ -1,5 +1,6 @@
-//! The modules of Redis whose commands are built in. Libraries look for them in MODULE LIST, HELLO
-//! and INFO before they use a type.
+//! Client libraries look in MODULE LIST, HELLO and INFO before they use JSON, search, time series
+//! or Bloom filters. NodeSync has these commands built in, so it reports the Redis modules as
+//! loaded.
 
 use nodesync_base::types::RedisVersion;
 use nodesync_commands::table::{Args, Reply};
@@ -9,16 +10,17 @@ use crate::connection::state::ConnState;
 
 /// A module of Redis.
 pub struct Module {
-    /// Its name in MODULE LIST.
+    /// The module's name in MODULE LIST.
     pub name: &'static str,
-    /// The version whose replies we give, in Redis's notation: 20803 is 2.8.3.
+    /// The version whose replies NodeSync gives, in Redis's notation: 20803 is 2.8.3.
     version: i64,
-    /// The names of its commands begin with one of these.
+    /// The prefixes of the module's command names.
     prefixes: &'static [&'static str],
 }
 
-/// All modules. Libraries ask for 2.6 before they use JSON.MERGE, for 2.4 before t-digests, and for
-/// 2.6 before they search vectors.
+/// All reported modules.
+///
+/// Libraries require version 2.6 for JSON.MERGE, 2.4 for t-digests, and 2.6 for vector search.
 pub static MODULES: [Module; 4] = [
     Module { name: "ReJSON", version: 20803, prefixes: &["json."] },
     Module { name: "bf", version: 20802, prefixes: &["bf.", "cf.", "cms.", "topk.", "tdigest."] },
@@ -27,12 +29,12 @@ pub static MODULES: [Module; 4] = [
 ];
 
 impl Module {
-    /// Its version on a node that announces this version of Redis.
+    /// The module's version on a node that announces the version `redis`.
     pub fn version_in(&self, redis: &str) -> i64 {
         redis.parse().ok().and_then(RedisVersion::of_modules).unwrap_or(self.version)
     }
 
-    /// Its line in INFO, after `module:`, on a node that announces this version of Redis.
+    /// The module's line in INFO, after `module:`, on a node that announces the version `redis`.
     pub fn info(&self, redis: &str) -> String {
         let (name, version) = (self.name, self.version_in(redis));
         format!("name={name},ver={version},api=1,filters=0,usedby=[],using=[],options=[]")

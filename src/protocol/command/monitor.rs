@@ -1,4 +1,5 @@
-//! Requests as MONITOR shows them to another client.
+//! Formats a request for MONITOR, with Redis's quoting. Other clients read this text, so passwords
+//! are redacted and administrative commands are hidden.
 
 use std::fmt::Write;
 
@@ -11,8 +12,10 @@ use crate::command::table::find;
 /// Shown in place of a password.
 pub const REDACTED: &str = "(redacted)";
 
-/// The words of a request in quotes, separated by blanks. `None` for the commands of operators,
-/// which Redis hides too: CONFIG SET may contain a secret.
+/// The words of a request, quoted and separated by blanks.
+///
+/// Returns `None` for administrative commands, which Redis hides too: CONFIG SET may contain a
+/// secret.
 pub fn shown(args: Args<'_>) -> Option<String> {
     let inner = without_mode(args);
     let (spec, prefix_len) = (find(inner.at(0))?.named(inner), args.count() - inner.count());
@@ -20,7 +23,7 @@ pub fn shown(args: Args<'_>) -> Option<String> {
         return None;
     }
     let mut text = String::new();
-    // A password with blanks but without quotes is several words.
+    // Redact all words after AUTH: an unquoted password with blanks is several words.
     let mut is_secret = false;
     let secrets_from = secrets_from(inner).map(|first| prefix_len + first);
     for (index, word) in args.rest(0).enumerate() {
@@ -32,7 +35,7 @@ pub fn shown(args: Args<'_>) -> Option<String> {
         }
         text.push('"');
         is_secret |= match spec.name {
-            // Its name may be a new one of `rename-command`.
+            // Go by position, because `rename-command` may have given AUTH another name.
             "auth" => index == prefix_len,
             "hello" => args.is(index, "auth"),
             _ => false,

@@ -1,4 +1,8 @@
-//! The questions of a session that only its node can answer.
+//! The requests that a connection cannot answer by itself, such as INFO, CLIENT LIST or PUBLISH.
+//!
+//! This crate has no access to the node. So a handler parses its command into a [`NodeRequest`],
+//! and the connection submits that to the node. The node's *answer* is a [`Reply`], which usually
+//! goes to the client as it is. Each variant says which answer the node must give.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -24,11 +28,11 @@ use crate::server::shard::ShardQuery;
 /// A subcommand of HOTKEYS.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum HotKeysRequest {
-    /// Begins a new count.
+    /// Begins to track hot keys.
     Start(HotKeysOptions),
-    /// Ends the count, and keeps its results.
+    /// Stops tracking, and keeps the results.
     Stop,
-    /// Asks for the results so far.
+    /// Returns the results so far.
     Get,
     /// Drops the results.
     Reset,
@@ -43,9 +47,9 @@ pub struct HotKeysOptions {
     pub by_bytes: bool,
     /// The number of keys in each ranking.
     pub count: usize,
-    /// The time after which the count ends by itself.
+    /// The time after which tracking stops by itself.
     pub duration: Option<Duration>,
-    /// One command of this many counts for its keys.
+    /// SAMPLE: only one in this many commands is counted.
     pub ratio: u32,
 }
 
@@ -54,26 +58,26 @@ pub struct HotKeysOptions {
 pub struct Migration {
     /// The name or the address of the target.
     pub host: String,
-    /// Its port.
+    /// The port of the target.
     pub port: u16,
-    /// The number of the database there.
+    /// The database at the target.
     pub database: i64,
     /// The longest wait for the target without any progress.
     pub timeout: Duration,
-    /// True if the keys stay here.
+    /// COPY: the keys also stay here.
     pub copies: bool,
-    /// True if they replace keys of the target.
+    /// REPLACE: the keys overwrite existing keys at the target.
     pub replaces: bool,
     /// The arguments of AUTH; none if there is no password.
     pub login: Vec<Vec<u8>>,
-    /// The stored names of the keys, which all differ.
+    /// The stored names (with the database prefix) of the keys, without duplicates.
     pub keys: Vec<Vec<u8>>,
 }
 
-/// How the wait of a client ends before its time.
+/// How CLIENT UNBLOCK ends the wait of a blocked client.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Unblocked {
-    /// As if its time were over.
+    /// As if the client's time-out had passed.
     AsTimedOut,
     /// With an error.
     WithError,
@@ -86,12 +90,14 @@ pub enum RdbContent {
     All,
     /// The libraries of functions, and no keys.
     Functions,
-    /// The full copy for a replica that reads this format. The first answer that is not null is an
-    /// `Array` with the index of the snapshot and the length of the file. No `OK` ends the file.
+    /// The full copy for a replica.
+    ///
+    /// The first answer that is not null is an `Array` with the index of the snapshot and the
+    /// length of the file. No `OK` ends the file.
     FullCopy {
-        /// The newest format that it reads.
+        /// The newest RDB format that the replica reads.
         format: Format,
-        /// True if it has Valkey's names in Lua.
+        /// True if the replica has Valkey's names in Lua.
         is_valkey: bool,
     },
     /// [`RdbContent::All`] before the stream of SYNC, with the answers of a full copy.
@@ -101,14 +107,14 @@ pub enum RdbContent {
     },
 }
 
-/// A question that only the node can answer.
+/// A request of a connection that only the node can answer.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum NodeRequest {
     /// INFO. The answer is `Verbatim`: lines `# Section` and `name:value`.
     Info {
         /// The wanted sections in lower case. An empty list means the default ones.
         sections: Vec<String>,
-        /// The selected database, whose eviction policy it shows.
+        /// The selected database, whose eviction policy INFO shows.
         database: Database,
     },
     /// LEADER. The answer is [`Reply::leader`].
@@ -128,7 +134,7 @@ pub enum NodeRequest {
     /// answer is `OK`, an error, or the `Integer` sum of their outcomes.
     ChangeUsers(Bytes),
     /// ACL LOAD and ACL SAVE. The node answers with an error, or with the `Bulk` of an encoded
-    /// [`LoadUsers`](nodesync_commands::LoadUsers), which the driver proposes.
+    /// [`LoadUsers`](nodesync_commands::LoadUsers), which the connection proposes.
     AclFile {
         /// True for ACL SAVE.
         saves: bool,
@@ -143,7 +149,7 @@ pub enum NodeRequest {
     /// SLOTS MEMORY. The answer is an `Array` with the bytes of the first of these slots.
     SlotMemory(SlotRange),
     /// SLOTS MOVE and CANCEL: an encoded [`GroupStep`](nodesync_base::types::groups::GroupStep) for
-    /// the groups that it concerns. The answer is `OK` or an error.
+    /// the affected groups. The answer is `OK` or an error.
     MoveSlots(Bytes),
     /// ACL GENPASS. The answer is a random text.
     NewPassword {
@@ -169,10 +175,10 @@ pub enum NodeRequest {
     ClientList(ClientFilter),
     /// CLIENT INFO. The answer is `Verbatim`, this connection's line of CLIENT LIST.
     ClientInfo,
-    /// SUBSCRIBE and its relatives, and RESET: the client changes its subscriptions. The answer is
-    /// the given reply. Earlier messages come before it
-    /// ([`Session::push`](crate::Session::push)). After it there is no message for a
-    /// topic that has ended.
+    /// SUBSCRIBE, UNSUBSCRIBE, their variants and RESET: changes the client's subscriptions.
+    ///
+    /// The answer is the given reply. Earlier messages reach the client before that reply. After
+    /// the reply, no message follows for an unsubscribed topic.
     Listen(Listening, Reply),
     /// CHANGES. The answer is an `Array`: the index to continue from, and an `Array` of changes.
     Changes {
@@ -180,11 +186,12 @@ pub enum NodeRequest {
         database: Database,
         /// The position to continue from. `None` for the present one.
         since: Option<Position>,
-        /// With `CLUSTER`: the positions of all groups instead; empty for the present ones.
+        /// With `CLUSTER`: a position in each group, instead of `since`. Empty for the present
+        /// positions.
         cluster: Option<ClusterPosition>,
         /// The glob that keys must match.
         pattern: Option<Value>,
-        /// True for commands that repeat the changes, instead of values.
+        /// True to return commands that replay the changes, instead of values.
         in_commands: bool,
         /// The number of changes to look through.
         count: usize,
@@ -197,11 +204,11 @@ pub enum NodeRequest {
     ActiveChannels {
         /// Channels or shard channels.
         kind: TopicKind,
-        /// The glob that they must match.
+        /// The glob that the channels must match.
         pattern: Option<Value>,
     },
-    /// PUBSUB NUMSUB and SHARDNUMSUB. The answer is an `Array`: each name, and its number of
-    /// listeners behind it.
+    /// PUBSUB NUMSUB and SHARDNUMSUB. The answer is an `Array` in which each name is followed by
+    /// its number of subscribers.
     Listeners {
         /// Channels or shard channels.
         kind: TopicKind,
@@ -213,12 +220,13 @@ pub enum NodeRequest {
     /// CLIENT TRACKING: the new tracking options, if any. The answer is `OK`, or an error if the
     /// client to redirect to does not exist.
     Track(Option<Tracking>),
-    /// Like `Track`, but the present options hold too, for the requests in flight.
+    /// Like `Track`, but the present options also stay in force for the requests in flight.
     TrackAhead(Tracking),
     /// Ends the options that the oldest `TrackAhead` has replaced. The answer is `OK`.
     EndFormerTracking,
-    /// The next command may need a higher feature level than the node knows of so far. The answer
-    /// is `OK` once the node knows the level of its cluster, or an error if it cannot find out.
+    /// Waits until the node knows its cluster's feature level, which the next command may need.
+    ///
+    /// The answer is `OK`, or an error if the node cannot find out the level.
     Level,
     /// CLIENT TRACKINGINFO. The answer is that of [`Tracking::describe`].
     TrackingInfo {
@@ -242,7 +250,8 @@ pub enum NodeRequest {
     },
     /// CLIENT UNPAUSE.
     Unpause,
-    /// BLPOP and its relatives. Finish it with `finish_pop`.
+    /// BLPOP and the other blocking commands. The connection makes the reply from the pop's
+    /// outcome.
     Pop {
         /// What to pop.
         pop: Arc<BlockingPop>,
@@ -253,11 +262,11 @@ pub enum NodeRequest {
     },
     /// MIGRATE. The answer is `OK`, `NOKEY` or an error.
     Migrate(Arc<Migration>),
-    /// CLIENT UNBLOCK. The answer is the `Integer` 1 if the client with this number has waited.
+    /// CLIENT UNBLOCK. The answer is the `Integer` 1 if the client with this id was blocked.
     Unblock(u64, Unblocked),
     /// SCRIPT KILL and FUNCTION KILL. The answer is `OK`, or [`Reply::NOT_BUSY`].
     KillScript {
-        /// True if it is for a function. Each of the two ends only its own kind.
+        /// True for FUNCTION KILL. It ends only a function, and SCRIPT KILL only a script.
         is_function: bool,
     },
     /// FUNCTION STATS. The answer is a `Map`.
@@ -270,20 +279,23 @@ pub enum NodeRequest {
     ChangePolicy {
         /// The encoded [`SetEvictionPolicy`](nodesync_commands::SetEvictionPolicy) for the log.
         command: Bytes,
-        /// The other changes, which are the node's own.
+        /// The other changes of the same CONFIG SET, which concern only this node.
         others: Box<BesidePolicy>,
     },
     /// CONFIG RESETSTAT.
     ResetStatistics,
-    /// BACKUP. The answer is null until there is a snapshot of everything that this node had
-    /// applied when the client first asked; then an `Array`: its index, its term, its length in
-    /// bytes.
+    /// BACKUP. The answer is an `Array` with the index, the term and the byte length of a snapshot.
+    ///
+    /// The answer is null until a snapshot has everything that this node had applied at the
+    /// client's first request.
     Backup,
-    /// BACKUP CLUSTER. The answer is null until each group has a snapshot of one instant; then an
-    /// `Array` with the length of the file. With one group, or below level 8, it is that of BACKUP.
+    /// BACKUP CLUSTER. The answer is an `Array` with the length of the file.
+    ///
+    /// The answer is null until each group has a snapshot of the same point in time. With one
+    /// group, or below feature level 8, the answer is that of BACKUP.
     BackupCluster,
-    /// BACKUP READ. The answer is the next piece of the file, which is empty while another group
-    /// has not sent it; null after the last one.
+    /// BACKUP READ. The answer is the next piece of the file, or null after the last piece. A piece
+    /// is empty while another group has not sent it.
     BackupRead,
     /// SAVE and BGSAVE: begins to write the dump file. The answer is the number of the attempt.
     Save {
@@ -292,15 +304,20 @@ pub enum NodeRequest {
         /// True for SHUTDOWN SAVE: the node stops after the attempt.
         stops: bool,
     },
-    /// The reply for that number and `waits`. Null until SAVE has ended, or BGSAVE has its
-    /// snapshot: as in Redis, the client's next write must not reach the file.
+    /// Polls a `Save`, given the number of its attempt and its `waits`.
+    ///
+    /// The answer is null until SAVE has ended, or until BGSAVE has its snapshot: as in Redis, the
+    /// client's next write must not reach the file.
     SaveResult(i64, bool),
     /// LASTSAVE.
     LastSave,
-    /// SYNC. The driver asks again and again. The answer is the next piece of an RDB file with the
-    /// line of its length, null while none is ready, and `OK` after the last one.
+    /// SYNC. The connection submits this request repeatedly, for one piece of an RDB file each
+    /// time.
+    ///
+    /// The answer is the next piece, null while no piece is ready, and `OK` after the last piece.
+    /// The pieces include the line with the file's length.
     Rdb(RdbContent),
-    /// PSYNC. The driver answers it, and serves the replica from then on.
+    /// PSYNC. The connection answers this request itself, and serves the replica from then on.
     Psync(Box<Psync>),
     /// SLOWLOG GET or STAGES. The answer is an `Array`, the latest command first.
     SlowLog {
@@ -361,17 +378,18 @@ pub enum NodeRequest {
     MemoryDoctor,
     /// TIME. The answer is [`Reply::time`].
     Time,
-    /// WAITAOF. The answer is an `Array`: 1 if this node has synced the session's writes, and the
-    /// number of other nodes that have.
+    /// WAITAOF. The answer is an `Array`: 1 if this node has synced the connection's writes, and
+    /// the number of other nodes that have synced them.
     WaitAof {
         /// True if the client waits for this node.
         is_local: bool,
-        /// The number of other nodes that it waits for.
+        /// The number of other nodes that the client waits for.
         replicas: i64,
         /// The longest wait in milliseconds. 0 means no limit.
         timeout_ms: u64,
     },
-    /// WAIT. The answer is an `Integer`: the number of other nodes that hold this session's writes.
+    /// WAIT. The answer is an `Integer`: the number of other nodes that hold this connection's
+    /// writes.
     Wait {
         /// The number of nodes that the client waits for; any number, as in Redis.
         replicas: i64,

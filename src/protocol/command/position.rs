@@ -1,4 +1,6 @@
-//! The position of a client that reads CHANGES.
+//! CHANGES streams the changes of keys in the order of the Raft log. A client resumes that feed
+//! from a position, which it gets and sends back as text. This file parses and prints such
+//! positions, for one Raft group and for a whole cluster.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -7,20 +9,22 @@ use nodesync_base::codec::{ByteForm, Malformed, Reader};
 use nodesync_base::types::{GroupId, Index};
 use nodesync_commands::table::parse_u64;
 
-/// The client knows all changes up to an index, and perhaps a part of what follows. As text it is
-/// `412`, or `412-3-500` within an entry.
+/// A client's position in the change feed of one Raft group.
+///
+/// The client has all changes up to a log index, and perhaps some of the changes after it. The text
+/// form is `412`, or `412-3-500` (index, `changes`, `at`) within an entry.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Position {
-    /// The index.
+    /// The log index up to which the client has all changes.
     pub index: Index,
-    /// The number of changes behind it that are known too.
+    /// The number of changes after `index` that the client has too.
     pub changes: usize,
-    /// The place in the next change from which its commands go on.
+    /// The offset in the next change at which its replaying commands continue.
     pub at: u64,
 }
 
 impl Position {
-    /// The position behind all changes up to this index.
+    /// The position after all changes up to `index`.
     pub fn behind(index: Index) -> Position {
         Position { index, ..Position::default() }
     }

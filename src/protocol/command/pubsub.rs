@@ -1,7 +1,11 @@
-//! SUBSCRIBE, PUBLISH and their relatives, and CHANGES.
+//! The handlers of Pub/Sub, and of CHANGES, which reads the feed of changed keys.
 //!
-//! A client that listens in RESP2 may call only few other commands ([`check_listener`]), because it
-//! could not tell a message from a reply. RESP3 marks messages with a type of their own.
+//! A handler updates the connection's own set of subscriptions, and submits a [`NodeRequest`],
+//! because only the node knows all subscribers. A *topic* is a channel, a pattern or a shard
+//! channel.
+//!
+//! A subscriber in RESP2 may call only a few other commands ([`check_listener`]), because it could
+//! not tell a message from a reply. RESP3 marks messages with a type of their own.
 
 use nodesync_base::types::{Publication, TopicKind, Value};
 use nodesync_commands::table::{Args, Reply, check_len, misused, parse_u64, syntax_error};
@@ -14,10 +18,10 @@ use crate::command::spec::{CommandSpec, Handled};
 use crate::connection::state::ConnState;
 use crate::connection::topics::Listening;
 
-/// The memory of a topic in the reply to UNSUBSCRIBE, and in the change of the node's table.
+/// The memory per topic of an UNSUBSCRIBE: for its reply, and for the change of the node's table.
 const CONFIRMATION_BYTES: usize = 208;
 
-/// Redis's text, line by line.
+/// Redis's text for PUBSUB HELP, line by line.
 #[rustfmt::skip]
 const HELP: [&str; 14] = [
     "PUBSUB <subcommand> [<arg> [value] [opt] ...]. Subcommands are:",
@@ -66,7 +70,7 @@ pub fn sunsubscribe(args: Args<'_>, conn: &mut ConnState) -> Handled {
     end(args, conn, TopicKind::Shard, "sunsubscribe")
 }
 
-/// Subscribes to all that `args` name. Each has its own reply, even if the client was subscribed
+/// Subscribes to each topic in `args`. Each topic gets a reply, even if the client was subscribed
 /// already.
 fn begin(args: Args<'_>, conn: &mut ConnState, kind: TopicKind, word: &'static str) -> Handled {
     let limits = &conn.server_info.limits;
@@ -94,13 +98,13 @@ fn begin(args: Args<'_>, conn: &mut ConnState, kind: TopicKind, word: &'static s
     answer(Listening { begins, topics, ends_tracking, is_sentinel_only, is_slot_aware }, replies)
 }
 
-/// Unsubscribes from all that `args` name, or from everything of this kind.
+/// Unsubscribes from each topic in `args`, or without arguments from all topics of this kind.
 fn end(args: Args<'_>, conn: &mut ConnState, kind: TopicKind, word: &'static str) -> Handled {
     let names: Vec<Value> = match args.count() {
         1 => conn.topics.of(kind).iter().cloned().collect(),
         _ => args.rest(1).map(Value::from).collect(),
     };
-    // A request without arguments has reserved nothing for its lists.
+    // A request without arguments is short, so no memory was reserved for these lists.
     let _scratch = conn.count_scratch(names.len() * CONFIRMATION_BYTES);
     let (mut topics, mut replies) = (Vec::new(), Vec::new());
     if names.is_empty() {
@@ -120,14 +124,14 @@ fn confirm(word: &'static str, name: Reply, count: i64) -> Reply {
     Reply::Push(vec![Reply::text(word), name, Reply::Integer(count)])
 }
 
-/// The replies are sent once the node knows of the change.
+/// Submits a change of subscriptions. The `replies` are sent once the node has applied it.
 fn answer(listening: Listening, replies: Vec<Reply>) -> Handled {
     ask(NodeRequest::Listen(listening, Reply::Several(replies)))
 }
 
 /// `CHANGES SINCE index|$ [MATCH pattern] [COUNT count] [BLOCK milliseconds] [COMMANDS] [CLUSTER]`
 pub fn changes(args: Args<'_>, conn: &mut ConnState) -> Handled {
-    /// Redis returns all entries of a stream by default. Reading this many changes takes less than
+    /// The default COUNT. XREAD in Redis has no limit by default; this many changes take less than
     /// a millisecond.
     const COUNT: usize = 1000;
     // Copying the changes blocks other work of the node, so limit it.
@@ -161,12 +165,13 @@ pub fn changes(args: Args<'_>, conn: &mut ConnState) -> Handled {
         }
         index += 2;
     }
-    // Only commands come in parts.
+    // A position within a log entry is valid only with COMMANDS, which can return a change in
+    // parts.
     let is_known = |since: &Position| in_commands || *since == Position::behind(since.index);
     let (since, cluster) = match args.at(2) {
         b"$" => (None, is_cluster.then(ClusterPosition::default)),
         text if is_cluster => {
-            let since = ClusterPosition::parse(text).filter(|it| it.0.values().all(is_known));
+            let since = ClusterPosition::parse(text).filter(|since| since.0.values().all(is_known));
             let invalid =
                 "ERR invalid position: it is a text such as 1:412,2:97 from CHANGES, or $";
             (None, Some(since.ok_or(Reply::error(invalid))?))
@@ -243,7 +248,7 @@ pub fn help(_: Args<'_>, _: &'static [CommandSpec]) -> Result<Reply, Reply> {
     Ok(Reply::Array(HELP.into_iter().map(Reply::Simple).collect()))
 }
 
-/// Refuses a command that a client may not call while it listens in RESP2.
+/// Refuses a command that RESP2's subscriber mode does not allow.
 pub fn check_listener(conn: &ConnState, spec: &CommandSpec) -> Result<(), Reply> {
     const ALLOWED: [&str; 9] = [
         "subscribe",

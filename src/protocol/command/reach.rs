@@ -1,16 +1,18 @@
-//! The keys that a request reaches, for a tool that sends it again and again to a cluster in use.
+//! `nodesync bench` sends a user's command many times, perhaps to a cluster in use. Before that, it
+//! must know which keys the command can touch. This file finds them in the command table, and
+//! refuses a command that affects more than its keys.
 
 use nodesync_commands::table::{Args, Reply};
 
 use crate::command::spec::CommandSpecExt;
 use crate::command::table::find;
 
-/// The keys of a request that acts on them alone.
+/// The keys of a request that affects nothing but these keys.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Reach<'a> {
     /// The keys, in order.
     pub keys: Vec<&'a [u8]>,
-    /// True if the request can change them.
+    /// True if the request can change the keys.
     pub writes: bool,
 }
 
@@ -18,8 +20,8 @@ impl Reach<'_> {
     /// The keys of the request with these words.
     ///
     /// # Errors
-    /// In words, if there is no such request, or if it acts on more than the keys that it names: on
-    /// all keys, on the connection or on the node.
+    /// A sentence for the user, if the request is invalid or acts on more than the keys that it
+    /// names: on all keys, on the connection or on the node.
     pub fn of<W: AsRef<[u8]>>(words: &[W]) -> Result<Reach<'_>, String> {
         let (request, spans) = Args::join(words).ok_or("the command is too long")?;
         let args = Args::new(&request, &spans);
@@ -35,7 +37,7 @@ impl Reach<'_> {
             return Err(format!("{name} acts on more than the keys that it names"));
         }
         let mut keys = Vec::new();
-        // The keys of commands about channels are channels.
+        // The key specifications of SPUBLISH and SSUBSCRIBE describe channels, not keys.
         for row in spec.keys.iter().filter(|_| spec.channels.is_none()) {
             let found = row.words(args, words.len()).ok_or("the number of keys is wrong")?;
             keys.extend(found.map(|at| words[at].as_ref()));

@@ -1,14 +1,15 @@
-//! Checks the lines of `rename-command` against the table of commands.
+//! Parses the `rename-command` settings at a node's start, and checks them against the command
+//! table. `server/renames.rs` applies the result to requests.
 
 use crate::command::catalog::lookup;
 use crate::command::missing::is_missing;
 use crate::command::table::TABLE;
 use crate::server::renames::Renames;
 
-/// Reads lines of the form `COMMAND [NEW]`.
+/// Parses lines of the form `COMMAND [NEW]`. Without `NEW`, the command is disabled.
 ///
 /// # Errors
-/// A sentence that quotes no new name.
+/// A sentence that describes the mistake. It quotes no new name, because new names are secrets.
 pub fn parse_renames(lines: &[String]) -> Result<Renames, String> {
     let mut renames = Renames::default();
     for line in lines {
@@ -29,7 +30,8 @@ pub fn parse_renames(lines: &[String]) -> Result<Renames, String> {
         if !new.is_empty() && is_taken {
             return Err(format!("the new name of {name} belongs to another command"));
         }
-        // Queries travel between groups in their own words. Redis renames no module's commands.
+        // Queries travel between groups as words, so their names must not change. Redis does not
+        // rename the commands of modules either.
         if !new.is_empty() && (name.contains('.') || name == "with") {
             return Err(format!("{name} can be disabled, but takes no other name"));
         }

@@ -1,6 +1,8 @@
-//! REPLICAOF: the cluster follows a Redis or Valkey, or stops doing so. With FENCE it only refuses
-//! writes, so that this server can take over. `nodesync migrate` names a revision, so that a late
-//! command of it changes nothing.
+//! Parses REPLICAOF, which makes the whole cluster replicate a Redis or Valkey, or stop doing so.
+//! The change goes through the Raft log.
+//!
+//! With FENCE the cluster only refuses writes, so that the named server can take over. `nodesync
+//! migrate` adds a REVISION to its commands, so that a delayed command changes nothing.
 
 use nodesync_commands::SourceChange;
 use nodesync_commands::table::{Args, Reply, not_allowed_yet, parse_u64, syntax_error};
@@ -19,7 +21,7 @@ const HOST_BYTES_MAX: usize = 255;
 
 /// `REPLICAOF`, with the arguments of [`SYNTAX`].
 pub fn replicaof(args: Args<'_>, conn: &mut ConnState) -> Handled {
-    // A host may have the name `revision`.
+    // Look for REVISION only from four words on: a host may have the name `revision`.
     let (count, revision) = match args.count() {
         count @ 4.. if args.is(count - 2, "revision") => {
             (count - 2, Some(parse_u64(args.at(count - 1)).ok_or_else(syntax_error)?))

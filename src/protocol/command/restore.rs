@@ -1,5 +1,6 @@
-//! Recognises RESTORE, whose payload is not bound by `--max-value-size`. That setting limits
-//! strings and elements, and DUMP returns a whole collection as one word.
+//! Recognises a RESTORE request while it is still being parsed, so that its payload may exceed
+//! `--max-value-size`. That setting limits strings and elements, but DUMP returns a whole
+//! collection as one argument.
 
 use nodesync_commands::table::Args;
 
@@ -14,12 +15,12 @@ pub fn is_restore(spec: &CommandSpec) -> bool {
     matches!(spec.name, "restore" | "restore-asking")
 }
 
-/// True if a request with these first words calls one of the two, perhaps after WITH.
+/// True if a request that begins with `words` calls RESTORE or RESTORE-ASKING, perhaps after WITH.
 pub fn calls_restore(words: Args<'_>) -> bool {
     without_mode(words).rest(0).next().and_then(find).is_some_and(is_restore)
 }
 
-/// True if these are the words of such a request, at least up to its payload.
+/// True if `words` begin a RESTORE request, and include all arguments before the payload.
 pub fn precedes_payload(words: Args<'_>) -> bool {
     calls_restore(words) && without_mode(words).count() >= PAYLOAD_AT
 }

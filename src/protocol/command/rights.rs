@@ -1,8 +1,10 @@
-//! Whether a user may call a command with its arguments (Redis: `ACLCheckAllUserCommandPerm`).
+//! The ACL check: whether a user may call a command with its arguments (Redis:
+//! `ACLCheckAllUserCommandPerm`). One of the user's selectors, here called [`Grants`], must allow
+//! the whole command.
 //!
-//! The table says which words are keys and channels, and how a command uses them. A command that
-//! shows keys without naming them (CHANGES, BACKUP, SYNC, MONITOR) needs the right to read all
-//! keys. A query of search finds only those that the user may read. KEYS, SCAN, RANDOMKEY and
+//! The command table says which words are keys and channels, and how a command uses them. A command
+//! that shows keys without naming them (CHANGES, BACKUP, SYNC, MONITOR) needs the right to read all
+//! keys. A search query finds only the keys that the user may read. KEYS, SCAN, RANDOMKEY and
 //! FLUSHALL need only the right to the command, as in Redis.
 //!
 //! A selector with `db=` must also allow each database that the command uses, as in Valkey.
@@ -29,7 +31,8 @@ pub struct Denied<'a> {
 }
 
 impl Denied<'_> {
-    /// The error text in Redis's words. Only operators see the name of the key or channel.
+    /// The error text, as in Redis. Only with `names_all`, for operators, does it name the key,
+    /// channel or database.
     pub fn text(&self, user: &str, names_all: bool) -> String {
         let object = String::from_utf8_lossy(self.object);
         match self.reason {
@@ -73,7 +76,7 @@ pub fn check<'a>(
     closest.map_or(Ok(()), |(_, denied)| Err(denied))
 }
 
-/// The error is the position of the refused word, and the missing right.
+/// Checks one selector. An error has the position of the refused word, and the missing right.
 fn check_grants<'a>(
     grants: &Grants,
     spec: &CommandSpec,
@@ -87,7 +90,7 @@ fn check_grants<'a>(
     if !spec.needs_no_auth() && !allows_command(grants, spec, argument) {
         return Err((0, Denied { reason: Reason::Command, object: spec.name.as_bytes() }));
     }
-    // PSYNC is newer than many rules, and shows all that SYNC shows.
+    // Many existing rules deny only SYNC. PSYNC shows the same data, so it needs both rights.
     if spec.name == "psync" && !allows_name(grants, spec, "sync", None) {
         return Err((0, Denied { reason: Reason::Command, object: b"sync" }));
     }
@@ -108,8 +111,10 @@ fn check_grants<'a>(
             allowed.into_iter().flatten().any(|access| access.reads)
         };
         let pattern = match shown {
-            // A wrong request shows nothing, and gets its own error.
-            ShownKeys::Range if KeyRange::parse(args).iter().all(|it| allows_range(grants, it)) => {
+            // An invalid request shows no key, and gets its own error later.
+            ShownKeys::Range
+                if KeyRange::parse(args).iter().all(|range| allows_range(grants, range)) =>
+            {
                 return Ok(());
             }
             ShownKeys::Prefixes if allows_prefixes(grants, args) => return Ok(()),
@@ -130,8 +135,10 @@ fn check_grants<'a>(
     Ok(())
 }
 
-/// The word that names a database which a selector forbids, or the name of the command if it uses
-/// such a database without naming it. A word that is no database gets its own error.
+/// Finds a database that the command uses and the selector forbids.
+///
+/// Returns the argument that names the database, or the command's name if no argument does. An
+/// argument that is not a database gets its own error later.
 fn forbidden_database<'a>(
     grants: &Grants,
     spec: &CommandSpec,
@@ -142,7 +149,7 @@ fn forbidden_database<'a>(
     let words = match spec.name {
         "select" | "swapdb" => 1..args.count(),
         "move" => 2..3,
-        // Only the option DB has a number.
+        // Among the options of COPY, only DB has a number.
         "copy" => 3..args.count(),
         _ => 0..0,
     };
@@ -157,7 +164,7 @@ fn forbidden_database<'a>(
         || spec.group == "timeseries"
         || !spec.keys.is_empty() && spec.channels.is_none();
     let is_allowed = match spec.name {
-        // Indexes cover database 0, whichever one is selected.
+        // Search indexes cover database 0, whichever database is selected.
         _ if spec.group == "search" => grants.allow_database(Database::ZERO),
         "flushall" | "replicaof" | "slaveof" => false,
         _ if matches!(spec.shown, Some(ShownKeys::All)) => false,
@@ -167,8 +174,10 @@ fn forbidden_database<'a>(
     (!is_allowed).then_some(spec.name.as_bytes())
 }
 
-/// Checks that a user may call SORT with these options. Patterns can name any key, so a selector
-/// that allows the command must also let the user read all keys.
+/// Checks that a user may call SORT with these options.
+///
+/// BY and GET patterns can name any key. So a selector that allows the command must also let the
+/// user read all keys.
 ///
 /// # Errors
 /// Redis's reply.
@@ -192,8 +201,10 @@ pub fn check_patterns(
     user.grants.iter().any(allows).then_some(()).ok_or_else(|| Reply::error(text()))
 }
 
-/// Checks that a change of the catalog affects only indexes to whose prefixes the user has the
-/// right. This node's catalog may be stale, so the log checks again.
+/// Checks that a command changes only search indexes whose key prefixes the user may write.
+///
+/// This node's catalog of indexes may be stale, so the check is repeated when the log entry is
+/// applied.
 ///
 /// # Errors
 /// The missing right, with the name of the index or the alias.
@@ -209,15 +220,15 @@ pub fn check_indexes<'a>(
         Some(_) => Ok(FtDropIndex::command(args.at(1))),
         None => parse(args).map(|parsed| parsed.command),
     };
-    // A wrong request changes nothing, and gets its own error.
-    let Ok(Command::ChangeCatalog(it)) = command else { return Ok(()) };
-    let checked = it.change.check_within(&catalog.get(), &allowed);
+    // An invalid request changes nothing, and gets its own error later.
+    let Ok(Command::ChangeCatalog(catalog_change)) = command else { return Ok(()) };
+    let checked = catalog_change.change.check_within(&catalog.get(), &allowed);
     checked.map_err(|_| Denied { reason: Reason::Key, object: args.at(1) })
 }
 
 /// The prefixes of the keys whose indexes a user may change by this command. `None` for all keys.
 pub fn changeable_prefixes(user: &User, spec: &CommandSpec) -> Option<Vec<Bytes>> {
-    // The statistics of a new field tell of its values.
+    // FT.ALTER also needs the right to read: the statistics of a new field reveal its values.
     let wanted = KeyAccess { reads: spec.name == "ft.alter", writes: true };
     let mut allowed = Vec::new();
     for grants in user.grants.iter().filter(|grants| allows_search(grants, spec, Database::ZERO)) {
@@ -243,24 +254,29 @@ fn allows_range(grants: &Grants, range: &KeyRange<'_>) -> bool {
     prefixes(grants, KeyAccess::READ).any(|start| range.is_within(start))
 }
 
-/// The same for each prefix of FT.CREATE. A wrong definition shows nothing, and gets its own error.
+/// True if the user may read all keys under each prefix of FT.CREATE.
+///
+/// An invalid definition passes: it shows no key, and gets its own error later.
 fn allows_prefixes(grants: &Grants, args: Args<'_>) -> bool {
     // Parse as the command does: a definition that only the command accepts would pass unchecked.
     let definition = Definition::clamp_and_parse(&mut args.rest(1).collect::<Vec<_>>());
     let Ok(definition) = definition else { return true };
     // A temporary index deletes its documents.
     let wanted = if definition.idle_time.is_some() { KeyAccess::FULL } else { KeyAccess::READ };
-    definition.prefixes.iter().all(|own| prefixes(grants, wanted).any(|it| own.starts_with(it)))
+    definition
+        .prefixes
+        .iter()
+        .all(|own| prefixes(grants, wanted).any(|allowed| own.starts_with(allowed)))
 }
 
-/// The plain beginning of each pattern such as `app:*` whose keys may be used in this way.
+/// The literal prefix of each key pattern of the form `app:*` that grants the `wanted` access.
 fn prefixes(grants: &Grants, wanted: KeyAccess) -> impl Iterator<Item = &[u8]> {
     let is_plain = |start: &&[u8]| !start.iter().any(|byte| b"*?[\\".contains(byte));
     let allowed = grants.keys.iter().filter(move |(_, access)| access.covers(wanted));
     allowed.filter_map(|(pattern, _)| pattern.strip_suffix(b"*")).filter(is_plain)
 }
 
-/// True if the keys of a selector count for this command of search.
+/// True if a selector allows this search command, so that its key patterns apply.
 fn allows_search(grants: &Grants, spec: &CommandSpec, database: Database) -> bool {
     grants.allow_database(database) && allows_command(grants, spec, None)
 }
@@ -295,8 +311,10 @@ fn channel_words(channels: Channels, count: usize) -> Range<usize> {
     }
 }
 
-/// True if a channel is allowed. A pattern must be in the rules literally, because it may match
-/// channels that do not exist yet.
+/// True if a channel is allowed.
+///
+/// A PSUBSCRIBE pattern must appear in the rules literally, because it may match channels that do
+/// not exist yet.
 fn allows_channel(grants: &Grants, channels: Channels, channel: &[u8]) -> bool {
     match channels {
         Channels::Patterns => grants.allow_all_channels() || grants.channels.get(channel).is_some(),

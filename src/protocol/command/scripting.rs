@@ -1,4 +1,5 @@
-//! EVAL, its relatives and SCRIPT: from arguments to the [`Step`] of a job.
+//! Parses EVAL, EVALSHA and the SCRIPT subcommands into a [`Step`], which the Lua interpreter runs
+//! later. SCRIPT KILL must not wait for the interpreter, so it becomes a [`NodeRequest`].
 
 use nodesync_commands::table::{Args, Reply, integer, misused};
 
@@ -28,7 +29,7 @@ pub fn evalsha_ro(args: Args<'_>) -> Result<Step, Reply> {
     Ok(Step::Run(ScriptCall::new(args, keys(args)?, true, true)))
 }
 
-/// The number of keys of a call.
+/// Parses and checks the `numkeys` argument.
 pub(super) fn keys(args: Args<'_>) -> Result<usize, Reply> {
     match usize::try_from(integer(args.at(2))?) {
         Ok(keys) if keys <= args.rest(3).len() => Ok(keys),

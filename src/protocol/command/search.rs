@@ -1,4 +1,8 @@
-//! The commands of search that read indexes: from arguments to a [`SearchCall`].
+//! The handler of FT.SEARCH and the other commands that query indexes.
+//!
+//! A query may run on every Raft group, far from the client's connection. So the handler packs the
+//! words, the user's key permissions and this node's defaults into a [`SearchCall`], and submits it
+//! to the node.
 
 use std::sync::Arc;
 
@@ -19,21 +23,22 @@ use crate::command::spec::{CommandSpec, Handled, Handler};
 use crate::connection::state::ConnState;
 use crate::framing::Protocol;
 
-/// The longest command. Each group gets a copy of it.
+/// The longest search command. Each Raft group gets a copy of it.
 const REQUEST_BYTES_MAX: usize = 16 << 20;
 
 static DROP_DOCUMENTS: [CommandSpec; 2] =
     [table_row(&DROP_DOCUMENTS_ROWS[0]), table_row(&DROP_DOCUMENTS_ROWS[1])];
 
-/// A command of search as the table of all commands holds it.
+/// Converts a row of the search commands to a row of the command table.
 pub const fn table_row(row: &SearchRow) -> CommandSpec {
     row.served_by(Handler::Access(call))
 }
 
-/// The row that serves a request whose name has found `spec`.
+/// The row that serves a request: `spec`, or a separate row if the request drops an index together
+/// with its documents.
 #[inline]
 pub fn variant(spec: &'static CommandSpec, args: Args<'_>) -> &'static CommandSpec {
-    // One flag spares most commands the comparison of names.
+    // Testing one flag spares most commands the comparison of names.
     if !spec.is_noscript {
         return spec;
     }
@@ -47,7 +52,7 @@ fn call(args: Args<'_>, conn: &mut ConnState, table: &'static [CommandSpec]) -> 
     }
     let row = search_row(args.at(0)).map_err(|error| Reply::error(error.0))?;
     let deletes = row.is_write();
-    // The client would not expect to lose keys of another database.
+    // Indexes cover database 0. A client in another database would not expect to lose keys there.
     if deletes && conn.profile.database != Database::ZERO {
         return Err(Reply::error("ERR the documents of an index are in database 0: select it"));
     }

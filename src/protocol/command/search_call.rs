@@ -1,5 +1,7 @@
-//! The commands of search that read indexes, as their handlers return them. Their words are parsed
-//! beside the client's thread, because their meaning depends on the definition of the index.
+//! A search command, such as FT.SEARCH, on its way from the client's connection to the indexes.
+//!
+//! The command travels as unparsed words, with the user's permissions. The meaning of the words
+//! depends on the definition of the index, so they are parsed later, off the client's thread.
 
 use bytes::Bytes;
 use nodesync_base::codec::byte_form;
@@ -7,44 +9,46 @@ use nodesync_commands::{LabelQuery, LabelScope, SearchRow, search_row};
 
 use crate::connection::state::Account;
 
-/// A command of search, as each group gets it.
+/// The part of a search command that each Raft group gets.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SearchQuery {
     /// All words, the name of the command first.
     pub words: Vec<Bytes>,
-    /// The patterns of the keys that it may find. `None` for all keys.
+    /// The patterns of the keys that the query may find. `None` for all keys.
     pub readable: Option<Vec<Bytes>>,
-    /// False in an eventual session.
+    /// False if the client has chosen eventual consistency.
     pub is_strong: bool,
 }
 
 byte_form!(struct SearchQuery { words, readable, is_strong });
 
-/// A client's command of search.
+/// A client's search command, with all that is needed to run it and to shape its reply.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SearchCall {
     /// The command.
     pub query: SearchQuery,
-    /// Its row.
+    /// The command's row in the table of search commands.
     pub row: &'static SearchRow,
     /// The client's user, who owns its cursors.
     pub user: Account,
-    /// The name that the log gets with its deletions.
+    /// The user's name, which the log records with any deletions.
     pub author: Option<String>,
-    /// The prefixes of the keys that it may delete. `None` for all keys, or if it only reads.
+    /// The prefixes of the keys that the command may delete. `None` for all keys, or if it only
+    /// reads.
     pub deletable: Option<Vec<Bytes>>,
-    /// The encoded keys that its transaction writes after it. Its index must cover none of them.
+    /// The encoded keys that later commands of the same transaction write. The index must cover
+    /// none of them.
     pub later_keys: Bytes,
-    /// The context of a query by labels.
+    /// The context of a query that selects time series by their labels.
     pub scope: LabelScope,
     /// True if the reply has the shape of RESP3.
     pub is_resp3: bool,
-    /// True if the node tells its clients a version of Redis from 8 on.
+    /// True if the node announces Redis 8 or later to its clients.
     pub announces_redis_8: bool,
 }
 
 impl SearchCall {
-    /// A strong query that a node makes by itself, with the right to all keys.
+    /// A strongly consistent query of the node itself, with the right to all keys.
     pub fn of_node(row: &'static SearchRow, words: Vec<Bytes>) -> SearchCall {
         SearchCall {
             query: SearchQuery { words, readable: None, is_strong: true },
@@ -59,7 +63,7 @@ impl SearchCall {
         }
     }
 
-    /// The query with which the client's command goes on. It has the same rights.
+    /// A follow-up query with these words, and with the rights of this call.
     pub fn continued_by(&self, words: Vec<Bytes>) -> SearchCall {
         let row = search_row(&words[0]).expect("a command of this program has made the words");
         SearchCall { row, query: SearchQuery { words, ..self.query.clone() }, ..self.clone() }
@@ -67,12 +71,12 @@ impl SearchCall {
 }
 
 impl SearchQuery {
-    /// True if it selects time series by their labels, and so names no index.
+    /// True if the query selects time series by their labels, and so names no index.
     pub fn is_by_labels(&self) -> bool {
         self.words.first().is_some_and(|name| LabelQuery::has_name(name))
     }
 
-    /// The name or the alias of its index.
+    /// The name or the alias of the queried index.
     pub fn index(&self) -> &[u8] {
         self.words.get(1).map_or(&[], |word| &word[..])
     }

@@ -1,4 +1,5 @@
-//! FT.CONFIG, which has older names for the settings `search-*`, and the effect of these settings.
+//! FT.CONFIG is RediSearch's older interface to the `search-*` settings of CONFIG. This file maps
+//! its option names to those settings, and adds the default dialect and time-out to each query.
 
 use bytes::Bytes;
 use nodesync_commands::table::{Args, Reply, syntax_error};
@@ -44,7 +45,9 @@ pub fn ft_config(args: Args<'_>, conn: &mut ConnState) -> Handled {
         return Err(Reply::error("No such configuration action"));
     }
     let (mut pairs, mut rows) = (Vec::new(), Vec::new());
-    for (option, name) in OPTIONS.into_iter().filter(|it| args.is(2, it.0) || args.is(2, "*")) {
+    for (option, name) in
+        OPTIONS.into_iter().filter(|(option, _)| args.is(2, option) || args.is(2, "*"))
+    {
         let (option, value) = (Reply::Simple(option), config.get(name));
         let value = if value == "-1" { Reply::text("unlimited") } else { Reply::text(value) };
         if args.is(1, "get") {
@@ -78,15 +81,17 @@ fn set(args: Args<'_>, config: &Parameters) -> Handled {
     ask(NodeRequest::Configure(vec![change.map_err(|text| Reply::error(format!("ERR {text}")))?]))
 }
 
-/// Adds the settings of the asked node to the words of the query `name`, because other groups parse
-/// these words too. They stand before the client's options, which replace them.
+/// Inserts this node's default DIALECT and TIMEOUT into the words of the query `name`.
+///
+/// Other groups parse these words too, and may have other settings. The defaults stand before the
+/// client's options, which override them.
 pub(super) fn add_defaults(name: &str, words: &mut Vec<Bytes>, config: &Parameters) {
     let is = |at: usize, word: &str| {
         words.get(at).is_some_and(|own| own.eq_ignore_ascii_case(word.as_bytes()))
     };
     let is_hybrid = name == "ft.hybrid" || name == "ft.profile" && is(2, "hybrid");
     let at = match name {
-        // Its clauses have a fixed order, and none may repeat.
+        // The clauses of FT.HYBRID have a fixed order, and none may repeat.
         _ if is_hybrid && (4..words.len()).any(|at| is(at, "timeout")) => return,
         _ if is_hybrid => words.len(),
         "ft.search" | "ft.aggregate" | "ft.explain" | "ft.explaincli" | "ft.spellcheck" => 3,
@@ -95,7 +100,7 @@ pub(super) fn add_defaults(name: &str, words: &mut Vec<Bytes>, config: &Paramete
     };
     let dialect = config.read(setting::SEARCH_DEFAULT_DIALECT);
     let has_dialect = !is_hybrid && dialect != 1;
-    // A query without the option gets the request time-out anyway.
+    // A query without TIMEOUT gets the request time-out anyway, so add only a different value.
     let timeout = config.read(setting::SEARCH_TIMEOUT);
     let has_timeout = name != "ft.spellcheck"
         && config.read(setting::REQUEST_TIMEOUT).is_some_and(|usual| usual != timeout);

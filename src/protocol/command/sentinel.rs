@@ -1,5 +1,8 @@
-//! SENTINEL, the commands of `--sentinel-port`, and those that `--sentinel-open-discovery yes`
-//! allows before AUTH.
+//! The handlers of SENTINEL, by which clients of Redis Sentinel find the Raft leader.
+//!
+//! This file also lists the commands that two kinds of restricted clients may call: clients on
+//! `--sentinel-port`, and unauthenticated clients under *open discovery*
+//! (`--sentinel-open-discovery yes`).
 
 use nodesync_base::types::TopicKind;
 use nodesync_commands::table::{Args, Reply, unknown_command};
@@ -31,8 +34,8 @@ pub fn check_port(conn: &ConnState, spec: &CommandSpec, args: Args<'_>) -> Resul
         "role",
         "subscribe",
         "unsubscribe",
-        // Clients set up all their connections alike. MAINT_NOTIFICATIONS is missing, because its
-        // message would send them to a main port.
+        // Clients set up all their connections alike. MAINT_NOTIFICATIONS is left out, because its
+        // message would send a client to a main port.
         "client|getname",
         "client|id",
         "client|no-evict",
@@ -47,7 +50,7 @@ pub fn check_port(conn: &ConnState, spec: &CommandSpec, args: Args<'_>) -> Resul
     if is_served { Ok(()) } else { Err(unknown_command(args)) }
 }
 
-/// With `--sentinel-on-main-port no`, answers there as a Redis that is no Sentinel.
+/// With `--sentinel-on-main-port no`, refuses SENTINEL on the main port, as a plain Redis does.
 fn check_enabled(args: Args<'_>, conn: &ConnState) -> Result<(), Reply> {
     if conn.has_sentinel() { Ok(()) } else { Err(unknown_command(args)) }
 }
@@ -61,18 +64,19 @@ pub fn my_id(args: Args<'_>, conn: &mut ConnState) -> Handled {
 /// `SENTINEL MASTERS`
 pub fn masters(args: Args<'_>, conn: &mut ConnState) -> Handled {
     check_enabled(args, conn)?;
-    // This client probes every server in this way whenever it reads the roles. From an answer until
-    // that of its INFO, version 2 takes the node for a Sentinel and sends it no commands.
+    // StackExchange.Redis sends this probe to every server whenever it reads the roles. After a
+    // successful reply, version 2 takes the node for a Sentinel, and sends it no commands until
+    // INFO is answered.
     if conn.profile.is_stack_exchange() {
         return Err(Reply::error("ERR StackExchange.Redis needs --sentinel-port for Sentinel"));
     }
     ask(NodeRequest::Sentinel(SentinelQuery::Masters))
 }
 
-/// Asks the node, if the request names this group's master.
-pub fn ask_by_name(args: Args<'_>, conn: &ConnState, question: SentinelQuery) -> Handled {
+/// Submits the query to the node, if the request names this group's master.
+pub fn ask_by_name(args: Args<'_>, conn: &ConnState, query: SentinelQuery) -> Handled {
     check_name(args, conn)?;
-    ask(NodeRequest::Sentinel(question))
+    ask(NodeRequest::Sentinel(query))
 }
 
 fn check_name(args: Args<'_>, conn: &ConnState) -> Result<(), Reply> {
@@ -88,12 +92,13 @@ pub fn master_address(args: Args<'_>, conn: &mut ConnState) -> Handled {
         return now(Reply::NullArray);
     }
     // Without a master, no single reply sends all clients to the next sentinel: Predis gives up
-    // after null, and redis-rb 4 after an error. Only the latter writes the command in lower case.
+    // after null, and redis-rb 4 after an error. Only redis-rb writes the command in lower case.
     let prefers_null = args.at(0) == b"sentinel";
     ask(NodeRequest::Sentinel(SentinelQuery::MasterAddress { prefers_null }))
 }
 
-/// `SENTINEL FAILOVER name`: a refusal, because the rank rule would undo a hand-over at once.
+/// `SENTINEL FAILOVER name`: always refused. The live node with the highest id leads, and would
+/// take the leadership back at once.
 pub fn failover(args: Args<'_>, conn: &mut ConnState) -> Handled {
     check_name(args, conn)?;
     Err(Reply::error(
@@ -127,8 +132,8 @@ pub fn is_open_for_discovery(conn: &ConnState, spec: &CommandSpec) -> bool {
 
 /// Checks the subscriptions that an unauthenticated client asks for.
 pub fn check_open_topics(args: Args<'_>, conn: &ConnState, kind: TopicKind) -> Result<(), Reply> {
-    // Each channel of Redis Sentinel that clients listen to begins with a sign. A subscriber of
-    // another channel has forgotten its password, and would wait in vain.
+    // The Sentinel channels that clients use begin with `+` or `-`. A subscriber to any other
+    // channel has forgotten its password, and would wait in vain.
     let may_match = |name: &[u8]| kind == TopicKind::Pattern || matches!(name, [b'+' | b'-', ..]);
     let is_allowed = |name: &[u8]| name.len() <= OPEN_TOPIC_BYTES_MAX && may_match(name);
     let count = conn.profile.topics.iter().sum::<usize>() + args.count() - 1;

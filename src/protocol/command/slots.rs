@@ -1,4 +1,5 @@
-//! SLOTS: lists the groups of the cluster, and moves slots between them.
+//! The handlers of SLOTS, by which operators list the cluster's Raft groups and move hash slots
+//! between them. A change becomes a [`GroupStep`], which the node proposes to the affected groups.
 
 use nodesync_base::types::GroupId;
 use nodesync_base::types::groups::{GroupStep, Order, SlotRange};
@@ -29,7 +30,7 @@ fn range(word: &[u8]) -> Result<SlotRange, Reply> {
     String::from_utf8_lossy(word).parse().map_err(|why| Reply::error(format!("ERR {why}")))
 }
 
-/// `SLOTS MOVE slots group [RATE bytes]`: returns once each owner has the order in its log.
+/// `SLOTS MOVE slots group [RATE bytes]`: returns once each owner of the slots has logged the move.
 pub fn order(args: Args<'_>, _: &mut ConnState) -> Handled {
     let slots = range(args.at(2))?;
     let to = group(args.at(3))?;
@@ -42,7 +43,7 @@ pub fn order(args: Args<'_>, _: &mut ConnState) -> Handled {
     ask(NodeRequest::MoveSlots(GroupStep::Order(Order { slots, to, rate }).command()))
 }
 
-/// `SLOTS CANCEL`: ends the orders of all groups. Slots that were given stay so.
+/// `SLOTS CANCEL`: ends the moves of all groups. Slots that have moved stay with their new owner.
 pub fn cancel(_: Args<'_>, _: &mut ConnState) -> Handled {
     ask(NodeRequest::MoveSlots(GroupStep::Cancel("cancelled".into()).command()))
 }

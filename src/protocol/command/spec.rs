@@ -1,4 +1,8 @@
-//! The handlers of all commands: parsers of `commands`, and the functions of the session.
+//! The types that join a row of the command table to the code that serves the command.
+//!
+//! A row's [`Handler`] says where the command runs: on the store, in the Lua interpreter, or at
+//! once on the connection. [`CommandSpecExt`] derives from a row what the connection must know to
+//! schedule the command, such as whether MULTI may queue it.
 
 use nodesync_commands::table::{Args, Channels, Parsed, Reply, ReplyShape, Spec};
 
@@ -9,7 +13,7 @@ use crate::connection::state::{ConnState, SLOT_AWARE};
 /// One row of the table: a command, or a subcommand such as `client|id`.
 pub type CommandSpec = Spec<Handler>;
 
-/// The reply of a session command, or a question that the node must answer first.
+/// The result of a command that runs on the connection: a reply, or a request to the node.
 pub enum Response {
     /// The reply is ready.
     Now(Reply, ReplyShape),
@@ -18,21 +22,21 @@ pub enum Response {
 }
 
 impl Response {
-    /// This reply, in the form that follows from its type.
+    /// An immediate reply that needs no special shape.
     pub fn plain(reply: Reply) -> Response {
         Response::Now(reply, ReplyShape::Plain)
     }
 }
 
-/// The response to a session command; an error is the reply.
+/// The result of a handler that runs on the connection. An error is the reply.
 pub(super) type Handled = Result<Response, Reply>;
 
 /// The function that serves a command.
 #[derive(Clone, Copy)]
 pub enum Handler {
-    /// Reads the arguments of a command that needs the store. The driver runs it.
+    /// Parses a command that reads or writes keys. The connection executes it later.
     Store(for<'a> fn(Args<'a>) -> Parsed<'a>),
-    /// Reads the arguments of a command that needs the interpreter of scripts.
+    /// Parses a command that needs the Lua interpreter.
     Script(fn(Args<'_>) -> Result<Step, Reply>),
     /// Runs at once, on the state of the connection.
     Session(fn(Args<'_>, &mut ConnState) -> Handled),
@@ -42,11 +46,11 @@ pub enum Handler {
     Access(fn(Args<'_>, &mut ConnState, &'static [CommandSpec]) -> Handled),
     /// WITH: its first argument is the mode, and the rest is a store command.
     With,
-    /// MULTI, EXEC, DISCARD, WATCH or UNWATCH, which the session handles itself.
+    /// MULTI, EXEC, DISCARD, WATCH or UNWATCH, which the connection handles itself.
     Transaction(TransactionStep),
 }
 
-/// The commands around a transaction.
+/// The commands that control a transaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TransactionStep {
     /// MULTI.
@@ -72,27 +76,28 @@ pub fn without_mode(mut request: Args<'_>) -> Args<'_> {
     request
 }
 
-/// The methods of a row that depend on its [`Handler`], or on the session.
+/// The methods of a row that depend on its [`Handler`], or on the connection.
 pub trait CommandSpecExt {
     /// True if the command runs at once, even between MULTI and EXEC.
     fn runs_at_once(&self) -> bool;
 
-    /// True if the command may be queued between MULTI and EXEC. A subscription may not, because it
-    /// has several replies.
+    /// True if the command may be queued between MULTI and EXEC. SUBSCRIBE and its variants may
+    /// not, because they have several replies.
     fn may_be_queued(&self) -> bool;
 
-    /// True if the command acts on nothing but the keys that it names, if any: neither on all keys
-    /// nor on the connection or the node.
+    /// True if the command acts only on the keys that it names, and not on all keys, the connection
+    /// or the node.
     fn acts_on_keys_alone(&self) -> bool;
 
-    /// Runs a command that needs neither the store nor the interpreter of scripts.
+    /// Runs a command that needs neither the store nor the Lua interpreter.
     fn run(&self, args: Args<'_>, conn: &mut ConnState, table: &'static [CommandSpec]) -> Handled;
 
     /// True for PUBLISH and SPUBLISH.
     fn publishes(&self) -> bool;
 
-    /// True if the later requests of a pipeline may be read and executed before this call runs: it
-    /// does not change their meaning, and they do not change its reply.
+    /// True if later requests of the pipeline may be parsed and executed before this command runs.
+    ///
+    /// The command must not change their meaning, and they must not change its reply.
     fn may_be_deferred(&self, args: Args<'_>, conn: &ConnState) -> bool;
 
     /// True if a script may call the command.
@@ -138,9 +143,10 @@ impl CommandSpecExt for CommandSpec {
             // The keyspace notification of a later write must not overtake the message.
             "publish" | "spublish" => !conn.server_info.config.notifies_keyspace(),
             "hello" | "client|setname" => {
-                // The name decides on MOVED, and the protocol on the commands of a subscriber.
-                let is_plain = |it: &[u8]| {
-                    !it.eq_ignore_ascii_case(b"auth") && !it.starts_with(SLOT_AWARE.as_bytes())
+                // The client's name decides whether it gets MOVED, and the protocol decides which
+                // commands a subscriber may call.
+                let is_plain = |word: &[u8]| {
+                    !word.eq_ignore_ascii_case(b"auth") && !word.starts_with(SLOT_AWARE.as_bytes())
                 };
                 let profile = &conn.profile;
                 args.rest(1).all(is_plain) && !profile.is_slot_aware() && profile.topics == [0; 4]

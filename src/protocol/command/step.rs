@@ -1,4 +1,8 @@
-//! The commands that the interpreter of scripts runs, as their handlers return them.
+//! The parsed form of the commands that run in the Lua interpreter.
+//!
+//! A connection collects such commands into a *job*: some scripts of a pipeline with the commands
+//! between them, or a whole transaction that has a script. A [`Step`] is one command of a job.
+//! Steps own their bytes, because a job may run on another thread or another node.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -29,22 +33,26 @@ pub enum Step {
     Flush,
     /// A subcommand of FUNCTION.
     Library(LibraryStep),
-    /// Another command of a transaction.
+    /// A command on keys, in a transaction that also has a script.
     Store(Queued),
-    /// One encoded command of a pipeline, which may be an EXEC or a WATCH. The log gives its
-    /// outcome. In a bundle it runs on the stage instead.
+    /// One encoded command of a pipeline, which may be an EXEC or a WATCH.
+    ///
+    /// Its outcome comes from applying the log. In a bundle, the steps that are forwarded to
+    /// another group together, it runs on the staged state instead.
     Logged(Vec<u8>),
-    /// A script that has passed a bound, with its error. It does not run again.
+    /// A script that has exceeded a limit, with its error. The script does not run again.
     Failed(Reply),
-    /// The position of a query, which the session runs after the transaction. If a later step
-    /// writes a document with one of these prefixes, or flushes, all steps fail with EXECABORT.
+    /// Marks the position of a search query, which the connection runs after the transaction.
+    ///
+    /// If a later step writes a document with one of these prefixes, or flushes, all steps fail
+    /// with EXECABORT.
     Protect(Vec<Bytes>),
     /// Only version 0.3 sends this step. It never runs: see `groups/compat/compounds.rs`.
     Guard(Guard),
 }
 
 impl Step {
-    /// The memory of its lists, without the bytes of its request.
+    /// The memory of the step's lists, without the bytes of its request.
     pub fn list_bytes(&self) -> usize {
         match self {
             Step::Run(call) => size_of_val(&call.words[..]),
@@ -105,12 +113,15 @@ pub struct ScriptCall {
     pub is_function: bool,
     /// True for EVAL_RO, EVALSHA_RO and FCALL_RO.
     pub is_read_only: bool,
-    /// The mark of its latest delegation to a leader.
+    /// Set once the call was delegated to a leader: the mark of the latest delegation.
     pub suspicion: Option<Suspicion>,
 }
 
-/// Marks the calls of one delegated proposal, any of which may kill the leader. It stays with a
-/// call that returns to its session, or becomes a transaction across groups.
+/// Marks the scripts of one delegated proposal as suspects, because any of them may crash the
+/// leader.
+///
+/// The mark stays with a call that returns to its connection, or becomes a transaction across
+/// groups.
 #[derive(Clone, Debug, Default)]
 pub struct Suspicion {
     is_cleared: Arc<AtomicBool>,
@@ -139,7 +150,7 @@ pub struct Queued {
 }
 
 impl Step {
-    /// True if it cannot write.
+    /// True if the step cannot write.
     pub fn is_read_only(&self) -> bool {
         matches!(
             self,
@@ -152,7 +163,7 @@ impl Step {
         )
     }
 
-    /// The SHA-1 of each script that it names without its text, in lower case.
+    /// The SHA-1, in lower case, of each script that the step names without its text.
     pub fn script_names(&self) -> impl Iterator<Item = Vec<u8>> {
         let (called, asked) = match self {
             Step::Run(call) if call.is_by_sha && !call.is_function => {
@@ -165,8 +176,9 @@ impl Step {
         called.into_iter().chain(asked.iter().map(Vec::as_slice)).map(<[u8]>::to_ascii_lowercase)
     }
 
-    /// Visits the stored names of the keys that a script declares, or that a command of its
-    /// transaction names. `name` is a buffer.
+    /// Visits the stored name of each key that a script declares, or that a queued command names.
+    ///
+    /// A stored name includes the database prefix. `name` is a scratch buffer.
     pub fn for_each_declared_key(&self, name: &mut Vec<u8>, visit: &mut dyn FnMut(&[u8])) {
         match self {
             Step::Run(call) => {
@@ -181,12 +193,12 @@ impl Step {
         }
     }
 
-    /// True if it can change the libraries.
+    /// True if the step can change the function libraries.
     pub fn changes_libraries(&self) -> bool {
         matches!(self, Step::Library(_)) && !self.is_read_only()
     }
 
-    /// The feature level that it needs.
+    /// The feature level that the step needs.
     pub(crate) fn level(&self) -> Level {
         match self {
             Step::Store(queued) => queued.command().level(),
@@ -198,8 +210,10 @@ impl Step {
         }
     }
 
-    /// The step of a client in this database. While some member is too old for scripts there are
-    /// none, and the error is the reply.
+    /// Binds the step to `database`, and checks the cluster's feature level.
+    ///
+    /// While some member is too old for the step, the error is the reply. No scripts exist then, so
+    /// a lookup finds none and a flush succeeds.
     pub fn admitted(mut self, database: Database, conn: &ConnState) -> Result<Step, Reply> {
         if let Step::Run(call) = &mut self {
             call.database = database;
@@ -216,7 +230,7 @@ impl Step {
 }
 
 impl ScriptCall {
-    /// The call in `args`, which have this many keys.
+    /// The EVAL or EVALSHA in `args`, which has `keys` keys.
     pub(crate) fn new(args: Args<'_>, keys: usize, is_by_sha: bool, is_read_only: bool) -> Self {
         let (request, words) = args.to_owned();
         let (database, is_function) = (Database::ZERO, false);
@@ -232,12 +246,12 @@ impl ScriptCall {
         }
     }
 
-    /// True if a leader has got this call, and is not known to have survived it.
+    /// True if a leader has received this call, and is not known to have survived it.
     pub fn is_suspect(&self) -> bool {
-        self.suspicion.as_ref().is_some_and(|it| !it.is_cleared.load(Ordering::Relaxed))
+        self.suspicion.as_ref().is_some_and(|mark| !mark.is_cleared.load(Ordering::Relaxed))
     }
 
-    /// The same for a function.
+    /// The FCALL in `args`, which has `keys` keys.
     pub(crate) fn of_function(args: Args<'_>, keys: usize, is_read_only: bool) -> Self {
         ScriptCall { is_function: true, ..ScriptCall::new(args, keys, false, is_read_only) }
     }
@@ -264,7 +278,7 @@ impl ScriptCall {
 }
 
 impl Queued {
-    /// The command.
+    /// Decodes the command.
     pub fn command(&self) -> Command<'_> {
         let command = Command::decode_all(&self.encoded).next().and_then(Result::ok);
         command.expect("the session has encoded it")

@@ -1,4 +1,5 @@
-//! REPLCONF, SYNC and PSYNC: a node as the master of a Redis, or of `redis-cli`.
+//! The handlers of REPLCONF, SYNC and PSYNC, which make a node the master of a Redis or Valkey
+//! replica, or of `redis-cli --rdb`. They check the request; the node sends the data.
 
 use nodesync_commands::table::{Args, Reply, syntax_error};
 
@@ -19,8 +20,8 @@ pub fn replconf(args: Args<'_>, conn: &mut ConnState) -> Handled {
 /// `SYNC`
 pub fn sync(_: Args<'_>, conn: &mut ConnState) -> Handled {
     if !conn.replication.is_rdb_only && !conn.replication.wants_functions_only {
-        // A server falls back to SYNC after a refused PSYNC. The file of a tool may have data that
-        // it cannot load, and then it would have emptied itself for nothing.
+        // A server falls back to SYNC after a refused PSYNC. Refuse that too: the file for tools
+        // may have data that the server cannot load, and it would have emptied itself for nothing.
         let refusal = || Reply::error("ERR SYNC serves only tools: a replica uses PSYNC");
         return ask(NodeRequest::Psync(Box::new(conn.replication.sync().ok_or_else(refusal)?)));
     }

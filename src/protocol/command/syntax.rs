@@ -1,5 +1,6 @@
-//! The arguments of a command: parses one line in Redis's notation to the tree that COMMAND DOCS
-//! returns. redis-cli uses the tree for its hints and its `help`.
+//! COMMAND DOCS describes a command's arguments as a tree, which redis-cli uses for its hints and
+//! its `help`. The command table has only one line of syntax per command. This file parses that
+//! line into the tree.
 //!
 //! | notation | meaning |
 //! |---|---|
@@ -117,8 +118,8 @@ impl Argument {
         Argument { name, kind, members, ..Argument::default() }
     }
 
-    /// The argument as COMMAND DOCS returns it. `specs` are the positions of the key specifications
-    /// of this key and the next ones.
+    /// The argument as COMMAND DOCS returns it. `specs` yields the key specification index for each
+    /// key argument in turn.
     pub fn reply(&self, specs: &mut dyn Iterator<Item = usize>) -> Reply {
         let text = |name: &'static str, value: &str| (name, Reply::text(value.to_owned()));
         let mut entries = vec![text("name", &self.name), text("type", self.kind)];
@@ -140,7 +141,7 @@ impl Argument {
         Reply::fields(entries)
     }
 
-    /// The least number of words that it takes.
+    /// The fewest words that the argument takes.
     #[cfg(test)]
     pub fn words_min(&self) -> usize {
         let members = self.members.iter().map(Argument::words_min);
@@ -153,7 +154,7 @@ impl Argument {
         }
     }
 
-    /// True if the number of its words is fixed.
+    /// True if the argument always takes the same number of words.
     #[cfg(test)]
     pub fn is_fixed(&self) -> bool {
         !self.is_optional && !self.is_multiple && self.members.iter().all(Argument::is_fixed)

@@ -1,7 +1,9 @@
-//! The table: a row for each command, and the lookup by name.
+//! Builds the command table at compile time, and finds a command by its name.
 //!
-//! `commands` has the rows of the commands on data and on indexes. Each other group has a file
-//! here. Rows may stand in any order, and a subcommand such as `client|id` in any file.
+//! The crate `commands` has the rows of the commands on keys and on indexes. The other rows are in
+//! `table/`, one file per group. Rows may stand in any order, and a subcommand such as `client|id`
+//! in any file: `const` functions sort them, attach subcommands to their containers, and fill a
+//! hash table. Those functions use `while` loops, because `const` code has no iterators.
 
 mod acl;
 mod client;
@@ -57,7 +59,7 @@ static SUBCOMMANDS: [CommandSpec; gather(true, &mut [])] = sorted(true);
 static COMMANDS: [CommandSpec; gather(false, &mut [])] = {
     let mut commands: [CommandSpec; gather(false, &mut [])] = sorted(false);
     let (mut at, mut rest) = (0, SUBCOMMANDS.as_slice());
-    // Both are sorted, so the subcommands of each command are the next ones.
+    // Both lists are sorted, so each command's subcommands are at the front of `rest`.
     while at < commands.len() {
         let mut count = 0;
         while count < rest.len() && is_same(container(rest[count].name), commands[at].name) {
@@ -112,7 +114,8 @@ const fn gather(are_subcommands: bool, rows: &mut [CommandSpec]) -> usize {
     count
 }
 
-/// One step of an insertion sort, if the row is of the wanted kind. Returns the new count.
+/// Inserts `row` into the sorted `rows`, if it is of the wanted kind (command or subcommand).
+/// Returns the new count.
 const fn insert(row: CommandSpec, is_sub: bool, rows: &mut [CommandSpec], count: usize) -> usize {
     if is_sub != (container(row.name).len() < row.name.len()) {
         return count;
@@ -129,8 +132,8 @@ const fn insert(row: CommandSpec, is_sub: bool, rows: &mut [CommandSpec], count:
     count + 1
 }
 
-/// The position that `name` takes among sorted rows. The compiler's interpreter is slow: a linear
-/// search would add seconds to every build.
+/// The position of `name` among sorted rows, by binary search. Constant evaluation is slow: a
+/// linear search would add seconds to every build.
 const fn position_of(name: &str, rows: &[CommandSpec]) -> usize {
     let (mut start, mut end) = (0, rows.len());
     while start < end {
@@ -163,12 +166,12 @@ const fn is_less(name: &str, other: &str) -> bool {
     while at < name.len() && at < other.len() && name[at] == other[at] {
         at += 1;
     }
-    // The bar is the least byte, so that subcommands sort as their containers do.
+    // `|` sorts before all other bytes, so that subcommands sort as their containers do.
     at < other.len()
         && (at == name.len() || name[at] == b'|' || other[at] != b'|' && name[at] < other[at])
 }
 
-/// The command `name`, in upper or lower case.
+/// Finds a command by its name in upper or lower case, or by its new name from `rename-command`.
 pub fn find(name: &[u8]) -> Option<&'static CommandSpec> {
     let mut bucket = bucket_of(name);
     loop {
@@ -188,7 +191,7 @@ fn find_renamed(name: &[u8]) -> Option<&'static CommandSpec> {
     find(original_name(name)?.as_bytes())
 }
 
-/// True if a request calls the command with this name in the table, perhaps by a new name.
+/// True if a request calls the command `name`, perhaps by a new name from `rename-command`.
 pub fn calls(request: Args<'_>, name: &str) -> bool {
     request.rest(0).next().and_then(find).is_some_and(|spec| spec.name == name)
 }
@@ -203,7 +206,7 @@ static LOWER_CASE: [u8; 256] = {
     table
 };
 
-/// Most buckets are empty, so a name is mostly compared with one row.
+/// The size of the hash table. Most buckets are empty, so a lookup usually compares one row.
 const BUCKET_COUNT: usize = 2048;
 
 /// A hash table with linear probing: the number of a row, or `u16::MAX` in an empty bucket.
@@ -222,8 +225,9 @@ static BUCKETS: [u16; BUCKET_COUNT] = {
     buckets
 };
 
-/// The first bucket of a name, in either case. Its length and four of its bytes decide, so a
-/// client's word of any length takes the same time.
+/// The hash of a name, in upper or lower case.
+///
+/// Only the length and four bytes count, so a word of any length takes the same time.
 const fn bucket_of(name: &[u8]) -> usize {
     let ([first, second, ..], [.., last]) = (name, name) else { return 0 };
     let letters = u32::from_le_bytes([*first, *second, name[name.len() / 2], *last]) | 0x2020_2020;

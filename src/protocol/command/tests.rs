@@ -1,4 +1,4 @@
-//! The table of commands against Redis's rules for its own.
+//! Checks the command table against the rules that Redis's own table follows.
 
 use std::sync::Arc;
 

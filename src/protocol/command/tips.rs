@@ -1,7 +1,8 @@
-//! The tips of COMMAND INFO. By them a client decides which replies to cache, and which nodes of a
-//! cluster to ask. They are those of Redis 8.8, and of Valkey for its commands.
+//! The command tips of COMMAND INFO. A client uses them to decide which replies to cache, and to
+//! which nodes of a cluster it sends a command. The tips are those of Redis 8.8, and of Valkey for
+//! Valkey's own commands.
 
-/// Tips, and the commands that have just these.
+/// Each combination of tips, and the commands that have exactly that combination.
 #[rustfmt::skip]
 const TIPS: &[(&str, &str)] = &[
     ("nondeterministic_output",

@@ -1,4 +1,7 @@
-//! CLIENT TRACKING and its relatives: client-side caching.
+//! The handlers of client-side caching: CLIENT TRACKING, CACHING, GETREDIR and TRACKINGINFO.
+//!
+//! They check the options by Redis's rules. The node sends the invalidations, so new options reach
+//! it as a [`NodeRequest`].
 
 use std::collections::BTreeSet;
 use std::ops::Bound;
@@ -52,7 +55,7 @@ impl<'a> Options<'a> {
                     return Err(Reply::error(text));
                 }
                 let id = integer(args.at(index + 1))?;
-                // No client has the id 0, so the node refuses an id that cannot exist.
+                // Map a negative id to 0. No client has that id, so the node refuses it.
                 options.redirect = Some(u64::try_from(id).unwrap_or(0));
                 index += 1;
             } else if args.is(index, "prefix") && has_value {
@@ -74,7 +77,8 @@ impl<'a> Options<'a> {
         Ok(options)
     }
 
-    /// The client's new tracking options, if they fit each other and the present ones.
+    /// The client's new tracking options, if they agree with each other and with the present
+    /// options.
     fn tracking(self, conn: &ConnState) -> Result<Tracking, Reply> {
         let error = |text| Err(Reply::error(text));
         let choice = match (self.opts_in, self.opts_out) {
@@ -117,8 +121,9 @@ impl<'a> Options<'a> {
     }
 }
 
-/// Adds prefixes to those of the client. Without a `new` prefix, the client tracks all keys. No two
-/// prefixes may match the same key.
+/// Adds `new` to the client's BCAST prefixes. No two prefixes may match the same key.
+///
+/// If `new` is empty, the client tracks all keys.
 fn add_prefixes(
     mut prefixes: BTreeSet<Value>,
     new: &[&[u8]],
@@ -130,8 +135,8 @@ fn add_prefixes(
     let held = prefixes.clone();
     for &prefix in new {
         check_len("prefix", prefix, bytes_max)?;
-        // No present prefix begins with another one, so only the neighbours can overlap with the
-        // new one.
+        // No present prefix begins with another, so only the sorted neighbours can overlap with the
+        // new prefix.
         let mut before = prefixes.range::<[u8], _>((Bound::Unbounded, Bound::Included(prefix)));
         let mut behind = prefixes.range::<[u8], _>((Bound::Excluded(prefix), Bound::Unbounded));
         let neighbours = [before.next_back(), behind.next()];

@@ -1,8 +1,9 @@
-//! The commands of a session, counted for the node's statistics: COMMANDSTATS, ERRORSTATS, SLOWLOG.
+//! INFO commandstats, INFO errorstats, SLOWLOG and MONITOR need a record of each command. So each
+//! connection counts its own commands, and the node collects the counts in batches.
 //!
-//! All commands of a run are answered together. So each has taken the time of the whole run, which
-//! is how long the client has waited. Successive calls of one command share an entry, which makes
-//! counting cheap.
+//! A *run* is a stretch of pipelined commands that are executed and answered together. Each command
+//! counts with the time of its whole run, because the client has waited that long. Successive calls
+//! of one command share an entry, which makes counting cheap.
 
 use std::borrow::Cow;
 use std::time::Duration;
@@ -12,7 +13,7 @@ use nodesync_commands::table::ReplyShape;
 
 use super::slow_call::{QueuedRequests, SlowCall};
 
-/// The most entries before the node must count them.
+/// From this many entries on, the node collects a connection's counts.
 const GATHERED_MAX: usize = 8;
 
 /// Calls of one command that took the same time.
@@ -24,7 +25,7 @@ pub struct CallCount {
     pub calls: u64,
     /// The number of these calls with an error reply.
     pub failed: u64,
-    /// The number of calls that were refused before: too few arguments, no password, no memory.
+    /// The number of calls that were refused unexecuted: too few arguments, no password, no memory.
     pub rejected: u64,
     /// The time from the launch of the command to its reply.
     pub took: Duration,
@@ -33,20 +34,20 @@ pub struct CallCount {
 /// A command as MONITOR shows it.
 #[derive(Debug)]
 pub struct MonitorLine {
-    /// The database in which it was called.
+    /// The database in which the command was called.
     pub database: Database,
-    /// True if a script has called it.
+    /// True if a script has called the command.
     pub is_of_script: bool,
-    /// Its words in quotes.
+    /// The command's name and arguments, each in quotes.
     pub words: String,
 }
 
-/// An answered request, while the node counts hot keys.
+/// The cost of one answered request, recorded while HOTKEYS tracks keys.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct KeyUse {
-    /// The keys that it names, as the client knows them.
+    /// The keys of the request, without a database prefix.
     pub keys: Vec<Box<[u8]>>,
-    /// Its share of the time of its run.
+    /// The request's share of the time of its run.
     pub micros: u64,
     /// The length of the request and of its reply.
     pub bytes: u64,
@@ -57,7 +58,7 @@ pub struct KeyUse {
 pub struct Answered {
     /// Calls by command and time.
     pub calls: Vec<CallCount>,
-    /// The first word of each error reply, with its number.
+    /// The code (the first word) of each error reply, and how often it occurred.
     pub errors: Vec<(Cow<'static, str>, u64)>,
     /// The slow and the large commands, the latest last.
     pub slow: Vec<SlowCall>,
@@ -72,7 +73,7 @@ pub struct Answered {
 }
 
 impl Answered {
-    /// True if enough entries have gathered for the node to count them together.
+    /// True if the node should collect these statistics now.
     pub fn is_due(&self) -> bool {
         let is_awaited = !self.errors.is_empty() || !self.slow.is_empty() || !self.shown.is_empty();
         is_awaited || !self.uses.is_empty() || self.calls.len() >= GATHERED_MAX
@@ -87,7 +88,7 @@ impl Answered {
         self.calls.clear();
         self.errors.clear();
         self.uses.clear();
-        // These lists are seldom used, and their capacity is not counted.
+        // Free these lists: they are seldom used, and no memory limit counts their capacity.
         if !self.slow.is_empty() || !self.shown.is_empty() {
             (self.slow, self.shown) = (Vec::new(), Vec::new());
         }
@@ -100,7 +101,7 @@ impl Answered {
 pub struct RunCalls {
     /// Successive calls of one command share an entry.
     counts: Vec<CallCount>,
-    /// The entries that take no time.
+    /// The indexes of the entries in `counts` that count without the run's time.
     untimed: Vec<usize>,
     /// True if a transaction is open after the last request.
     pub ends_in_multi: bool,
@@ -119,29 +120,30 @@ impl RunCalls {
     }
 }
 
-/// Counts the commands of one session.
+/// Counts the calls, errors and times of one connection's commands.
 #[derive(Debug, Default)]
 pub struct Calls {
     /// The statistics of answered commands, until the node collects them.
     pub answered: Answered,
-    /// Set while a transaction stays open after a run.
+    /// The requests queued since MULTI, if the transaction stays open after a run.
     pub queued: Option<Box<QueuedRequests>>,
-    /// The current commands.
+    /// The commands of the current run.
     pub run: RunCalls,
-    /// The entry of the next reply, and the number of calls in it that already have a reply.
+    /// The index of the entry that the next reply belongs to, and how many of that entry's calls
+    /// have a reply already.
     next: (usize, u64),
     /// The length of the current requests, which stay in the buffer before the unread bytes.
     bytes: usize,
     took: Duration,
-    /// The latest call, while its reply leaves in parts and is measured.
+    /// The latest call, while its long reply is written in parts and measured.
     pub replying: Option<Box<SlowCall>>,
     /// True while the node counts hot keys, or logs large commands.
     pub counts_keys: bool,
-    /// Then the length of each reply to the current commands.
+    /// The length of each reply of the current run. Filled only with `counts_keys`.
     pub reply_lens: Vec<usize>,
 }
 
-/// The fields of [`Calls`] that a waiting command needs.
+/// The fields of [`Calls`] that a blocked client keeps while it is parked (see `parked.rs`).
 #[derive(Debug)]
 pub struct ParkedCalls {
     counts: Box<[CallCount]>,
@@ -152,7 +154,7 @@ pub struct ParkedCalls {
 }
 
 impl ParkedCalls {
-    /// The memory that it points to.
+    /// The heap memory of the parked fields.
     pub fn own_bytes(&self) -> usize {
         let shown = self.shown.iter().map(|line| size_of::<MonitorLine>() + line.words.len());
         size_of_val(&*self.counts) + self.requests.len() + shown.sum::<usize>()
@@ -166,16 +168,16 @@ impl Calls {
         is_alone && self.answered.is_empty() && self.queued.is_none() && self.replying.is_none()
     }
 
-    /// Moves that command out. Its request must be in [`RunCalls::requests`].
+    /// Moves the counts of the blocked command out. Its request must be in [`RunCalls::requests`].
     pub fn park(&mut self) -> ParkedCalls {
         let RunCalls { counts, requests, shown, .. } = std::mem::take(&mut self.run);
         let (took, counts_keys) = (self.took, self.counts_keys);
-        // A block that shrinks may keep its size, so copy the two that each command has.
+        // A shrunk allocation may keep its size. So copy the two lists that every command has.
         let (counts, requests) = (counts[..].into(), requests[..].into());
         ParkedCalls { counts, requests, shown: shown.into(), took, counts_keys }
     }
 
-    /// The counts as they were before they were parked.
+    /// Restores the counts of a parked client.
     pub fn unpark(parked: ParkedCalls) -> Calls {
         let ParkedCalls { counts, requests, shown, took, counts_keys } = parked;
         let (counts, requests, shown) = (counts.into(), requests.into(), shown.into());
@@ -202,12 +204,12 @@ impl Calls {
         self.bytes += len;
     }
 
-    /// The length of the current requests, which are copied before more bytes are read.
+    /// The length of the current run's requests. They are copied before more bytes are read.
     pub fn request_bytes(&self) -> usize {
         self.bytes + self.run.requests.len()
     }
 
-    /// Takes the length of the current requests in the receive buffer, and begins to count anew.
+    /// Returns and resets the length of the current run's requests in the receive buffer.
     pub fn take_bytes(&mut self) -> usize {
         if self.run.counts.is_empty() { 0 } else { std::mem::take(&mut self.bytes) }
     }
@@ -223,7 +225,7 @@ impl Calls {
         self.answered.calls.push(CallCount { name, calls: 0, failed: 0, rejected: 1, took });
     }
 
-    /// Counts the reply to the next command. `error` is the first word of an error.
+    /// Counts the reply to the next command. `error` is the code of an error reply.
     pub fn answer(&mut self, error: Option<Cow<'static, str>>) {
         if let Some(entry) = self.run.counts.get_mut(self.next.0) {
             entry.failed += u64::from(error.is_some());
@@ -279,18 +281,19 @@ impl Calls {
         self.answered.misses += misses;
     }
 
-    /// Records that the current commands have waited for this long.
+    /// Adds `took` to the time of the current run.
     pub fn note_time(&mut self, took: Duration) {
         self.took += took;
     }
 
-    /// Ends the current commands, which are all answered. Returns their time and the length of
-    /// their requests, if there are any.
+    /// Ends the current run, once all its commands are answered.
+    ///
+    /// Returns the run's time and the length of its requests, or `None` for an empty run.
     #[inline(always)]
     pub fn settle(&mut self) -> Option<(Duration, usize)> {
         let took = std::mem::take(&mut self.took);
         if self.run.counts.is_empty() {
-            // They are the replies to refused requests.
+            // Any recorded lengths belong to the replies to refused requests.
             self.reply_lens.clear();
             return None;
         }

@@ -1,13 +1,15 @@
-//! What commands see and change of one connection.
+//! The state of one client connection that command handlers read and change.
+//!
+//! The loop that reads requests and writes replies is in `service/connection`.
 //!
 //! | file | idea |
 //! |---|---|
 //! | `state` | its protocol, user, consistency and profile |
-//! | `node_state` | what it knows of its node |
+//! | `node_state` | its copy of the state of its node |
 //! | `topics` | its subscriptions |
 //! | `tracking` | the keys that it caches |
 //! | `calls` | its answered commands, for the node's statistics |
-//! | `parked` | all that in a small form, while the client is blocked |
+//! | `parked` | the whole state in a compact form, while the client is blocked |
 //! | `slow_call` | a slow request, for SLOWLOG |
 
 pub mod calls;

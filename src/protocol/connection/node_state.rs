@@ -1,29 +1,31 @@
-//! What a connection knows of its node and its cluster.
+//! Commands depend on the state of the node: its clock, its feature level, whether it takes writes.
+//! This crate cannot call the node, so each connection holds a copy of that state.
 
 use nodesync_base::types::groups::SlotSet;
 use nodesync_base::types::{Level, Rejected, UnixTime};
 
-/// The state of the node. The driver updates it before it lets the session take requests, and
-/// commands only read it.
+/// A connection's copy of the node's state.
+///
+/// The connection refreshes the copy before it parses requests. Commands only read it.
 #[derive(Debug)]
 pub struct NodeState {
     /// The time on the node's clock, from which the expiry of an eventual write counts.
     pub clock: UnixTime,
-    /// The cluster's feature level, which limits the commands that the log takes.
+    /// The cluster's feature level: the log takes only commands that all members understand.
     pub level: Level,
-    /// True while the node may find a higher level: it is loading, or its cluster is new.
+    /// True while the real level may be higher, because the node is loading or the cluster is new.
     pub is_level_pending: bool,
     /// True if a backup has brought databases that the feature level does not allow yet.
     pub has_restored_databases: bool,
-    /// The refusal of commands that add data, while memory or disk space is missing.
+    /// The error for commands that add data, while the node lacks memory or disk space.
     pub growth_refusal: Option<Rejected>,
-    /// True if the cluster has several groups.
+    /// True if the cluster has several Raft groups.
     pub has_groups: bool,
-    /// The slots of other groups, if the client is slot-aware or eventual.
+    /// The hash slots of other groups. Set only for a slot-aware client or in eventual mode.
     pub foreign_slots: Option<SlotSet>,
-    /// True if the node knows that the cluster follows a source, or is fenced.
+    /// True if the node knows that REPLICAOF has made the cluster a replica, or has fenced it.
     pub refuses_writes: bool,
-    /// True if the node is a standby.
+    /// True if the node is a standby: a member that serves reads and does not vote.
     pub is_at_standby: bool,
     /// True while a client of the node uses MONITOR.
     pub is_monitored: bool,

@@ -1,4 +1,7 @@
-//! The state of a connection while its session is [parked](crate::ParkedSession).
+//! A node may have many clients that wait in BLPOP or XREAD, so each must cost little memory.
+//!
+//! Such a client is *parked*: its [`ConnState`] shrinks to a [`ParkedConn`], which has only the
+//! fields that outlast a command. The full state is rebuilt when the client wakes.
 
 use std::mem;
 use std::sync::Arc;
@@ -43,8 +46,10 @@ struct RareState {
 }
 
 impl ConnState {
-    /// True if all fields that a [`ParkedConn`] lacks have their first values, or are set anew
-    /// before each command.
+    /// True if parking loses nothing.
+    ///
+    /// Each field that a [`ParkedConn`] lacks must have its initial value, or be set again before
+    /// each command.
     pub fn may_park(&self) -> bool {
         // The pattern names all fields, so that a new one cannot be forgotten here.
         let ConnState {
@@ -58,12 +63,12 @@ impl ConnState {
             pause: None,
             selecting,
             calls,
-            // The driver sets the first before it parses, and reads only differences of the second.
+            // `node` is refreshed before parsing. Of `refused_for_memory` only differences matter.
             node: _,
             refused_for_memory: _,
-            // Only a script has one.
+            // Only the connection of a script sets this field.
             script_denial: _,
-            // These are parked.
+            // `ParkedConn` keeps the remaining fields.
             id: _,
             server_info: _,
             profile: _,
@@ -119,11 +124,11 @@ impl ConnState {
 }
 
 impl ParkedConn {
-    /// The memory that it points to.
+    /// The heap memory of the parked state.
     pub fn own_bytes(&self) -> usize {
         let Profile { name, library, library_version, .. } = &self.profile;
-        let rare = |it: &RareState| {
-            size_of::<RareState>() + it.topics.own_bytes() + it.caching.own_bytes()
+        let rare = |rare: &RareState| {
+            size_of::<RareState>() + rare.topics.own_bytes() + rare.caching.own_bytes()
         };
         // The node keeps a copy of the names for CLIENT LIST.
         2 * (name.len() + library.len() + library_version.len())
@@ -131,7 +136,7 @@ impl ParkedConn {
             + self.rare.as_deref().map_or(0, rare)
     }
 
-    /// The state as it was before it was parked.
+    /// Rebuilds the state that the connection had before it was parked.
     pub fn unpark(self) -> ConnState {
         let RareState { certified_names, topics, caching } =
             self.rare.map(|rare| *rare).unwrap_or_default();

@@ -1,10 +1,14 @@
-//! A slow request as SLOWLOG keeps it, or a large one for COMMANDLOG.
+//! The entries of SLOWLOG (slow requests) and COMMANDLOG (large requests and replies).
+//!
+//! Long argument lists and long arguments are cut as in Redis, so an entry stays small. A command
+//! in MULTI runs only at EXEC, so the latest queued requests are kept until then.
 
 use std::time::Duration;
 
 use nodesync_commands::Fingerprint;
 
-/// The most bytes of [`QueuedRequests`]. A slow command before them is logged without its client.
+/// The most bytes of [`QueuedRequests`]. A slow command whose request was dropped is logged without
+/// its client.
 const QUEUED_BYTES_MAX: usize = 16 << 10;
 
 /// The most arguments of a slow command that are kept, as in Redis.
@@ -13,22 +17,22 @@ const SLOW_ARGS_MAX: usize = 32;
 /// The most bytes that are kept of each argument.
 const SLOW_ARG_BYTES_MAX: usize = 128;
 
-/// A command that took longer than SLOWLOG allows.
+/// A command for SLOWLOG, or for one of COMMANDLOG's logs of large commands.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SlowCall {
     /// The words of the request; long ones are cut.
     pub args: Vec<Vec<u8>>,
     /// The time from the launch of its run to the replies.
     pub took: Duration,
-    /// `None` if its execution is never timed.
+    /// Matches the call with its measured execution time. `None` if the command is never timed.
     pub fingerprint: Option<Fingerprint>,
-    /// Its part in a transaction.
+    /// The role of the request in a transaction.
     pub in_multi: InMulti,
-    /// Set if it is logged for the length of this part, and not for its time.
+    /// Set if the command is logged for its size, not its time: the large part and its length.
     pub large: Option<(LargePart, usize)>,
 }
 
-/// The logs of COMMANDLOG beside that of slow commands.
+/// The part of a command that is large. COMMANDLOG has one log for each.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LargePart {
     /// `large-request`
@@ -37,30 +41,30 @@ pub enum LargePart {
     Reply,
 }
 
-/// The part of a request in a transaction.
+/// The role of a slow request in a transaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum InMulti {
-    /// None.
+    /// The request is outside any transaction.
     No,
-    /// It is queued in the slow run.
+    /// The request was queued in the same batch of pipelined commands that turned out slow.
     Queued,
-    /// It was queued and answered before the slow run.
+    /// The request was queued, and answered with QUEUED, before the slow batch.
     QueuedEarlier,
     /// EXEC or DISCARD.
     End,
 }
 
-/// The answered requests of an open transaction, of which one may make its EXEC slow.
+/// The queued requests of an open transaction. Any of them may make the EXEC slow.
 #[derive(Debug, Default)]
 pub struct QueuedRequests {
     /// The latest requests, as the client has sent them.
     pub requests: Vec<u8>,
-    /// The length of those before them.
+    /// The total length of the earlier requests, which were dropped.
     pub dropped_bytes: usize,
 }
 
 impl QueuedRequests {
-    /// Adds requests of this length. `None` if their bytes are gone.
+    /// Appends `len` bytes of requests. `requests` is `None` if the receive buffer has lost them.
     pub fn add(&mut self, requests: Option<&[u8]>, len: usize) {
         match requests.filter(|_| self.requests.len() + len <= QUEUED_BYTES_MAX) {
             Some(requests) => self.requests.extend_from_slice(requests),
@@ -70,7 +74,7 @@ impl QueuedRequests {
 }
 
 impl SlowCall {
-    /// Keeps as much of `count` words as Redis does.
+    /// An entry for a request of `count` words, cut to the limits of Redis.
     pub fn new<'a>(words: impl Iterator<Item = &'a [u8]>, count: usize, took: Duration) -> Self {
         let shown = if count > SLOW_ARGS_MAX { SLOW_ARGS_MAX - 1 } else { count };
         let mut args: Vec<Vec<u8>> = words.take(shown).map(cut).collect();

@@ -1,5 +1,9 @@
-//! The state of a connection: its protocol, its rights, its consistency and its profile. This is
-//! the part of a session that commands see and change.
+//! Commands such as AUTH, SELECT and HELLO change how a connection's later commands behave.
+//! [`ConnState`] holds all such state, like Redis's `client` struct: the protocol, the user and its
+//! rights, the database, the consistency mode and the subscriptions. Every command handler gets it.
+//!
+//! [`Profile`] is the part that other threads see, for CLIENT LIST. A *run* is a stretch of
+//! pipelined commands that are executed and answered together.
 
 use std::fmt;
 use std::ops::Range;
@@ -25,13 +29,13 @@ use crate::server::access::{Reason, Refusal};
 use crate::server::audit::{AuditEvent, AuditKind, AuditedClient};
 use crate::server::info::ServerInfo;
 
-/// The beginning of the name of a [slot-aware](Profile::is_slot_aware) connection.
+/// The prefix of the client name of a [slot-aware](Profile::is_slot_aware) connection.
 pub const SLOT_AWARE: &str = "slot-aware";
 
-/// The message that a client wants before its node stops: see CLIENT MAINT_NOTIFICATIONS.
+/// The message that a client wants before its node stops (CLIENT MAINT_NOTIFICATIONS).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum MoveNotice {
-    /// Nothing.
+    /// No message.
     #[default]
     None,
     /// A message that the node stops. The client reconnects to the address that it already has.
@@ -45,7 +49,7 @@ pub enum MoveNotice {
 pub struct Profile {
     /// The user.
     pub user: Account,
-    /// True if AUTH has succeeded or any password is right.
+    /// True if AUTH has succeeded, or if the user accepts any password.
     pub is_authenticated: bool,
     /// True if the client has connected to `--sentinel-port`.
     pub is_at_sentinel_port: bool,
@@ -63,11 +67,11 @@ pub struct Profile {
     pub consistency: Consistency,
     /// CLIENT NO-EVICT: the node does not close the connection to free memory.
     pub is_kept: bool,
-    /// CLIENT NO-TOUCH: the reads that this node serves beside the log count as no access.
+    /// CLIENT NO-TOUCH: reads that bypass the log do not count as an access to their keys.
     pub no_touch: bool,
     /// True from READONLY to READWRITE.
     pub is_readonly: bool,
-    /// True once PSYNC has made it a replica, which gets the stream of writes.
+    /// True once PSYNC has made the client a replica, which gets the stream of writes.
     pub is_replica: bool,
     /// CLIENT CAPA redirect.
     pub follows_redirects: bool,
@@ -82,8 +86,8 @@ pub struct Profile {
     pub commands: u64,
     /// The numbers of subscribed channels, patterns and shard channels, and 1 for MONITOR.
     pub topics: [usize; 4],
-    /// The client that gets messages about changed keys, see [`Tracking::redirect_number`]. `None`
-    /// if the connection tracks no keys.
+    /// The id of the client that gets invalidations, as [`Tracking::redirect_number`] gives it.
+    /// `None` if the connection tracks no keys.
     pub redirect: Option<i64>,
     /// True if the client tracks all keys with certain prefixes.
     pub broadcasts: bool,
@@ -91,13 +95,15 @@ pub struct Profile {
     pub move_notice: MoveNotice,
     /// The number of commands since MULTI, while a transaction is open.
     pub queued: Option<usize>,
-    /// Increases when a name, the topics, the tracking, the database or the protocol may have
-    /// changed. The publisher of profiles compares this number instead of the strings. Changes of
-    /// `last_command`, `commands`, `request_bytes` and `queued` do not increase it.
+    /// Increases when a name, the subscriptions, the tracking, the database or the protocol may
+    /// have changed.
+    ///
+    /// The connection compares this number, not the strings, to see whether it must publish the
+    /// profile again. `last_command`, `commands`, `request_bytes` and `queued` do not increase it.
     pub revision: u64,
 }
 
-/// The user of a connection, with the rights as of the latest command. It is `default` at first.
+/// The ACL user of a connection, with its rights as of the latest command. Initially `default`.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Account {
     name: Option<Arc<str>>,
@@ -136,9 +142,11 @@ impl fmt::Debug for Account {
 }
 
 impl Profile {
-    /// True if the connection's name says that it belongs to a client of Redis Cluster, which asks
-    /// each group for its share. Nothing else can tell: ioredis and node-redis send CLUSTER SLOTS
-    /// on a connection of its own, and tools that are plain clients send it too.
+    /// True if the client's name declares it a Redis Cluster client, which queries each group
+    /// itself.
+    ///
+    /// Only the name can tell. ioredis and node-redis send CLUSTER SLOTS on a separate connection,
+    /// and some tools that are plain clients send it too.
     pub fn is_slot_aware(&self) -> bool {
         self.name.starts_with(SLOT_AWARE)
     }
@@ -150,27 +158,27 @@ impl Profile {
 
     /// True if the connection gets [`Push::role_reminder`](crate::Push::role_reminder).
     pub fn takes_role_reminders(&self) -> bool {
-        // In RESP2 the client has a connection for subscriptions. In RESP3 it obeys the message,
-        // but never subscribes to its channel.
+        // In RESP2, StackExchange.Redis has a separate connection for subscriptions. In RESP3 it
+        // obeys the message, but never subscribes to the channel.
         let [channels, ..] = self.topics;
         self.is_stack_exchange() && (self.protocol == Protocol::Resp3 || channels > 0)
     }
 }
 
-/// Whether the next replies are written: see CLIENT REPLY.
+/// Whether the next replies are written (CLIENT REPLY).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Replies {
-    /// They are written.
+    /// All replies are written.
     On,
-    /// They are dropped until CLIENT REPLY ON.
+    /// All replies are dropped until CLIENT REPLY ON.
     Off,
     /// This many replies are dropped, including the one to CLIENT REPLY SKIP.
     Skip(u8),
 }
 
-/// The part of a session that its commands read and change.
+/// The state of a connection that its commands read and change.
 pub struct ConnState {
-    /// The state of the node, which the driver keeps up to date.
+    /// A copy of the node's state, refreshed before requests are parsed.
     pub node: NodeState,
     /// The number of the connection on its node, as CLIENT ID returns it.
     pub id: u64,
@@ -182,35 +190,36 @@ pub struct ConnState {
     pub is_limited: bool,
     /// False while the node may not have the latest users.
     pub(crate) knows_users: bool,
-    /// The number of changes of users that the connection has seen.
+    /// The revision of the cluster's users that this connection has applied.
     pub(crate) users_revision: u64,
-    /// The names in the client's certificate, if that can log it in.
+    /// The names in the client's TLS certificate, if a certificate may log a client in.
     pub(crate) certified_names: Option<Vec<String>>,
-    /// Set if the node has an audit log.
+    /// The client's identity in the audit log. `None` without such a log.
     pub audited: Option<Arc<AuditedClient>>,
-    /// The event of a script's current call, if that was denied. Admission only borrows the
-    /// connection, hence the lock.
+    /// The audit event of a script's current command, if ACL has denied it. Admission has only a
+    /// shared reference to the connection, hence the lock.
     pub(crate) script_denial: Mutex<Option<Box<AuditEvent>>>,
     /// The number of wrong passwords since the last right one.
     pub wrong_passwords: u32,
-    /// True if the latest command was a wrong password and the client must still wait for it.
+    /// True if the latest command had a wrong password, and its reply must still be delayed.
     pub owes_delay: bool,
     /// True if the connection closes as soon as its output is written.
     pub closing: bool,
-    /// True between a RESET and the moment at which the session drops its transaction.
+    /// True from a RESET until the connection has dropped its open transaction.
     pub is_reset: bool,
-    /// True if the client has selected a database that does not exist, and no other one since.
+    /// True if the latest SELECT named a database that does not exist.
     pub has_lost_database: bool,
     /// The database of the latest SELECT in the open transaction.
     pub queued_database: Option<Database>,
-    /// The epochs of the transactions in flight whose outcomes decide the selected database.
+    /// The epochs (sequence numbers) of the transactions in flight that may still change the
+    /// selected database.
     pub selecting: Range<u64>,
-    /// True once the message of a PUBLISH has travelled with a run.
+    /// True once a PUBLISH of this client has travelled inside a run.
     pub has_carried_message: bool,
-    /// True once its node may have sent a message for it beside the log.
+    /// True once the node may have sent a Pub/Sub message of this client outside the log.
     pub has_direct_message: bool,
-    /// The options that the node keeps until CLIENT TRACKING OFF has its turn, with the number of
-    /// commands before that one.
+    /// The tracking options that stay in force until a pipelined CLIENT TRACKING OFF has its turn.
+    /// The number counts the commands before the OFF.
     pub ending_tracking: Option<Box<(Tracking, u64)>>,
     /// The number of replaced tracking options that the node keeps for the requests in flight.
     pub former_trackings: usize,
@@ -218,13 +227,13 @@ pub struct ConnState {
     pub(crate) replies: Replies,
     /// The counts of the commands.
     pub calls: Calls,
-    /// The time for which the client must wait: see DEBUG SLEEP.
+    /// The time for which DEBUG SLEEP delays this client.
     pub pause: Option<Duration>,
     /// The options of REPLCONF.
     pub(crate) replication: ReplicationOptions,
-    /// The channels and patterns that the client listens to.
+    /// The client's subscriptions.
     pub topics: Topics,
-    /// The keys that the client caches.
+    /// The state of client-side caching (CLIENT TRACKING).
     pub caching: Caching,
     /// The number of commands refused for want of memory.
     pub refused_for_memory: u64,
@@ -242,7 +251,8 @@ impl ConnState {
 
     /// A connection that has no rights until [`ConnState::act_as`].
     pub fn without_user(id: u64, server_info: Arc<ServerInfo>) -> ConnState {
-        // The revision first: if the users become known after it, that counts as a change.
+        // Read the revision first. If the users become known in between, the connection then sees a
+        // changed revision and looks again.
         let users_revision = server_info.access.users.revision();
         let knows_users = server_info.access.users.are_known();
         ConnState {
@@ -285,7 +295,7 @@ impl ConnState {
 
     /// True if the log may hold this command at the cluster's feature level.
     pub fn may_log(&self, command: &Command<'_>) -> bool {
-        // Nearly always the cluster knows all commands of this program, and none is looked at.
+        // Usually the cluster is at the newest level, so the command's level need not be computed.
         self.node.level >= Level::NEWEST || command.level() <= self.node.level
     }
 
@@ -296,7 +306,8 @@ impl ConnState {
 
     /// True if scripts may share a run with store commands.
     pub fn mixes_scripts(&self) -> bool {
-        // Only the driver's own forwarding tells a client not to cache the keys of other groups.
+        // With several groups, only plain commands take the forwarding path that tells a tracking
+        // client not to cache the keys of other groups.
         self.overlaps_runs() && !(self.node.has_groups && self.caching.tracking.is_some())
     }
 
@@ -305,9 +316,9 @@ impl ConnState {
         self.overlaps_runs() && !self.node.has_groups
     }
 
-    /// Changes back to the user `default`, who may have to authenticate first.
+    /// Returns to the user `default`. The client may then have to authenticate again.
     pub(crate) fn log_out(&mut self) {
-        // `users_revision` stays: a newer one would hide that `knows_users` is out of date.
+        // Leave `users_revision` alone: a newer value would hide that `knows_users` is stale.
         let users = self.server_info.access.users.get();
         let default = users.get(Users::DEFAULT).unwrap_or_default();
         let is_open = !users.need_login(self.server_info.password_digest())
@@ -323,13 +334,13 @@ impl ConnState {
             let account = Account::new(name, user);
             return self.act_as(account, true);
         }
-        // As in Redis, the connection stays that of `default`, and may still send AUTH.
+        // As in Redis, the user stays `default`, and the client may still send AUTH.
         let name = names.first().map_or("", String::as_str);
         self.note_refusal(Reason::Certificate, b"", name.as_bytes());
         self.audit_login("", name, "NOUSER");
     }
 
-    /// Changes to a user and its rights. `is_authenticated`: no further authentication is needed.
+    /// Switches to `user`. With `is_authenticated`, the client needs no further AUTH.
     pub(crate) fn act_as(&mut self, user: Account, is_authenticated: bool) {
         self.is_limited = !user.rights().is_unlimited() || !self.knows_users;
         self.is_limited |= self.profile.is_at_sentinel_port;
@@ -340,7 +351,7 @@ impl ConnState {
         }
     }
 
-    /// True if the node is a Sentinel on the port of this connection.
+    /// True if the node acts as a Sentinel on the port of this connection.
     pub(crate) fn has_sentinel(&self) -> bool {
         self.profile.is_at_sentinel_port || self.server_info.sentinel.is_on_main_port
     }
@@ -359,17 +370,17 @@ impl ConnState {
         if eventual_read { Consistency::Eventual } else { self.profile.consistency }
     }
 
-    /// A number that no other command of this node has, for what is left to chance.
+    /// A random seed for the current command. No other command of this node gets the same.
     pub(crate) fn lot(&self) -> u64 {
         self.node.clock.0 ^ self.id.rotate_left(40) ^ self.profile.commands.rotate_left(20)
     }
 
-    /// The connection's id as the number of a reply.
+    /// The connection's id as a RESP integer.
     pub(crate) fn id_number(&self) -> i64 {
         i64::try_from(self.id).unwrap_or(i64::MAX)
     }
 
-    /// True if the next reply is to be written.
+    /// True if the next reply is to be written. Each call uses up one reply of CLIENT REPLY SKIP.
     pub fn wants_reply(&mut self) -> bool {
         match self.replies {
             Replies::On => true,
@@ -381,8 +392,10 @@ impl ConnState {
         }
     }
 
-    /// The database of the next command. A queued SELECT changes it for the rest of the queue, and
-    /// for the connection only if the transaction is executed.
+    /// The database of the next command.
+    ///
+    /// A queued SELECT applies to the rest of its transaction. It applies to the connection only if
+    /// the transaction is executed.
     pub fn next_database(&self) -> Database {
         self.queued_database.unwrap_or(self.profile.database)
     }
@@ -393,7 +406,7 @@ impl ConnState {
         self.profile.database = database;
     }
 
-    /// Sets the session's consistency.
+    /// Sets the connection's consistency mode.
     pub fn set_consistency(&mut self, consistency: Consistency) {
         self.profile.revision += u64::from(self.profile.consistency != consistency);
         self.profile.consistency = consistency;
@@ -405,13 +418,13 @@ impl ConnState {
         self.profile.revision += 1;
     }
 
-    /// Updates the profile after a change of the topics.
+    /// Updates the profile after a change of the subscriptions.
     pub(crate) fn note_topics(&mut self) {
         self.profile.topics = TopicKind::ALL.map(|kind| self.topics.of(kind).len());
         self.profile.revision += 1;
     }
 
-    /// The change of the node's tables that ends all subscriptions and the tracking of keys.
+    /// The change that removes all subscriptions and the key tracking of this client from the node.
     pub fn last_listening(&self) -> Listening {
         let ends_tracking = self.caching.tracking.is_some() || self.ending_tracking.is_some();
         Listening {
@@ -449,13 +462,15 @@ impl ConnState {
         self.profile.revision += 1;
     }
 
-    /// True while the client listens to channels in RESP2, where a message looks like a reply.
+    /// True in RESP2's subscriber mode, where a message looks like a reply.
     pub(crate) fn only_listens(&self) -> bool {
         self.profile.protocol == Protocol::Resp2 && self.profile.topics != [0; 4]
     }
 
-    /// True if the client can get messages about changed keys. In RESP2 and on a line it would take
-    /// them for replies, unless it listens to their channel.
+    /// True if the client can receive invalidations.
+    ///
+    /// In RESP2 and in the line protocol it would take them for replies, unless it has subscribed
+    /// to `__redis__:invalidate`.
     pub fn hears_of_changes(&self) -> bool {
         self.profile.protocol == Protocol::Resp3
             || self.topics.of(TopicKind::Channel).contains(CHANNEL.as_bytes())
@@ -468,7 +483,7 @@ impl ConnState {
         self.calls.begin(name);
     }
 
-    /// The place of the current command, in the words of ACL LOG.
+    /// The `context` field of ACL LOG for the current command.
     fn context(&self) -> &'static str {
         match self.profile.queued {
             _ if self.is_script => "lua",
@@ -514,13 +529,16 @@ impl ConnState {
         self.closing |= self.wrong_passwords >= self.server_info.limits.wrong_passwords_max;
     }
 
-    /// Counts memory that a command needs while it runs on this thread, so that other work waits
-    /// for it. The command cannot wait itself, and is not refused.
+    /// Reserves working memory for the current command, even beyond the budget.
+    ///
+    /// The command runs on this thread and cannot wait, so it is never refused. Other work waits
+    /// for the memory instead.
     pub fn count_scratch(&self, bytes: usize) -> Reserved {
         self.server_info.limits.working_memory.force(Consumer::Request, bytes)
     }
 
-    /// The limits on a RESP request. Only the table of commands knows what `precedes_payload`.
+    /// The limits on a RESP request. The caller passes `precedes_payload`, which needs the command
+    /// table.
     pub fn bounds(&self, precedes_payload: fn(Args<'_>) -> bool) -> Bounds {
         let limits = &self.server_info.limits;
         let bounds = Bounds {
@@ -534,8 +552,8 @@ impl ConnState {
         if self.profile.is_authenticated {
             return bounds;
         }
-        // As in Redis, an unauthenticated client may only announce short requests: they cost memory
-        // before AUTH.
+        // As in Redis, an unauthenticated client may announce only short requests. Otherwise anyone
+        // could take the node's memory without a password.
         Bounds {
             arguments_max: bounds.arguments_max.min(limits.unauthenticated_arguments_max),
             value_bytes_max: bounds.value_bytes_max.min(limits.unauthenticated_value_bytes_max),
@@ -547,7 +565,7 @@ impl ConnState {
     }
 }
 
-/// The calls of the node and of the driver.
+/// The methods for the node and for the connection's loop.
 impl ConnState {
     /// Logs a new connection in by the names in its client's verified certificate.
     pub fn certify(&mut self, names: Vec<String>) {
@@ -555,7 +573,7 @@ impl ConnState {
         self.log_in_by_certificate();
     }
 
-    /// Records the events of a new connection under this address, if the node has an audit log.
+    /// Gives a new connection its address for the audit log, if the node has such a log.
     pub fn audit_as(&mut self, address: impl FnOnce() -> String) {
         self.audited = self.server_info.access.audited(address);
     }
@@ -565,7 +583,7 @@ impl ConnState {
     pub fn serve_only_sentinel(&mut self) {
         self.profile.is_at_sentinel_port = true;
         self.profile.revision += 1;
-        // The check of the rights also checks the port, so that other sessions pay nothing for it.
+        // The rights check also checks the port, so unrestricted users pay for neither.
         self.is_limited = true;
     }
 

@@ -1,5 +1,9 @@
-//! The subscriptions of one client. The session keeps them, so that it can answer SUBSCRIBE and its
-//! relatives without the node. The node keeps the listeners of each topic.
+//! The Pub/Sub subscriptions of one client. A *topic* is a channel, a pattern, a shard channel, or
+//! the stream of MONITOR.
+//!
+//! The replies to SUBSCRIBE and UNSUBSCRIBE count the client's subscriptions, so the connection
+//! keeps its own set. The node keeps the reverse index, from each topic to its subscribers, and
+//! learns of each change through a [`Listening`].
 
 use std::collections::BTreeSet;
 
@@ -18,31 +22,31 @@ pub struct Topics {
 pub struct Listening {
     /// True for SUBSCRIBE, false for UNSUBSCRIBE.
     pub begins: bool,
-    /// The changed topics. It has none that was already subscribed, or already unsubscribed.
+    /// The topics that have changed. A repeated SUBSCRIBE or UNSUBSCRIBE adds none.
     pub topics: Vec<(TopicKind, Value)>,
-    /// True if the tracking of keys ends, too.
+    /// True if CLIENT TRACKING ends too.
     pub ends_tracking: bool,
     /// True if the client subscribes without authentication, or at `--sentinel-port`. It then gets
     /// only the events of Sentinel, whatever its patterns match.
     pub is_sentinel_only: bool,
-    /// See [`Profile::is_slot_aware`](crate::Profile::is_slot_aware).
+    /// True if the subscriber is [a Redis Cluster client](crate::Profile::is_slot_aware).
     pub is_slot_aware: bool,
 }
 
 impl Topics {
-    /// The names of one kind.
+    /// The subscribed names of one kind.
     pub fn of(&self, kind: TopicKind) -> &BTreeSet<Value> {
         &self.names[kind as usize]
     }
 
-    /// Adds a topic. False if the client listened to it already.
+    /// Adds a topic. False if the client was subscribed already.
     pub fn add(&mut self, kind: TopicKind, name: &Value) -> bool {
         let is_new = self.names[kind as usize].insert(name.clone());
         self.bytes += if is_new { name_bytes(name) } else { 0 };
         is_new
     }
 
-    /// Removes a topic. False if the client did not listen to it.
+    /// Removes a topic. False if the client was not subscribed.
     pub fn remove(&mut self, kind: TopicKind, name: &[u8]) -> bool {
         let removed = self.names[kind as usize].take(name);
         self.bytes -= removed.as_ref().map_or(0, name_bytes);
@@ -55,8 +59,8 @@ impl Topics {
         TopicKind::ALL.into_iter().flat_map(of_kind).collect()
     }
 
-    /// The number in the reply to a command about topics of this kind. Redis counts channels and
-    /// patterns together.
+    /// The subscription count in the reply to a command on this kind of topic. As in Redis,
+    /// channels and patterns count together.
     pub fn count(&self, kind: TopicKind) -> i64 {
         let len = |kind| self.of(kind).len() as i64;
         match kind {

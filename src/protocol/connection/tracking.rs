@@ -1,8 +1,8 @@
-//! Client-side caching in a session: the options of CLIENT TRACKING, and the keys of the commands
-//! that are about to be executed.
+//! Client-side caching (CLIENT TRACKING): the node must invalidate each key that a client has read.
 //!
-//! The node must know a key before the client reads it. Otherwise it would miss a change right
-//! after the read. The message about a change comes after the reply to the read.
+//! The connection collects the keys of each *run*, a stretch of pipelined commands that are
+//! executed together. It registers them with the node before the run executes. Otherwise the node
+//! would miss a change right after the read. The invalidation follows the reply to the read.
 
 use std::collections::BTreeSet;
 
@@ -15,7 +15,7 @@ use super::topics::name_bytes;
 /// The tracking options of a client.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Tracking {
-    /// The client that gets the messages instead.
+    /// REDIRECT: the id of the client that gets the invalidations instead.
     pub redirect: Option<u64>,
     /// BCAST: the client tracks all keys with one of these prefixes. `None`: it tracks the keys
     /// that it reads.
@@ -39,7 +39,7 @@ pub enum Choice {
 }
 
 impl Tracking {
-    /// True if these options bring each invalidation that `earlier` ones would bring.
+    /// True if these options cause every invalidation that the `earlier` options would cause.
     pub fn covers(&self, earlier: &Tracking) -> bool {
         let has_keys = match (&self.prefixes, &earlier.prefixes) {
             (Some(own), Some(earlier)) => own.is_superset(earlier),
@@ -48,8 +48,10 @@ impl Tracking {
         has_keys && self.redirect == earlier.redirect
     }
 
-    /// The reply to CLIENT TRACKINGINFO. `is_called`: CLIENT CACHING applies to the next command.
-    /// `is_broken`: the client that should get the messages has left.
+    /// The reply to CLIENT TRACKINGINFO.
+    ///
+    /// `is_called` means that CLIENT CACHING applies to the next command. `is_broken` means that
+    /// the REDIRECT client has disconnected.
     pub fn describe(tracking: Option<&Tracking>, is_called: bool, is_broken: bool) -> Reply {
         let choice = tracking.map_or(Choice::All, |tracking| tracking.choice);
         let prefixes = tracking.and_then(|tracking| tracking.prefixes.as_ref());
@@ -73,14 +75,13 @@ impl Tracking {
         ])
     }
 
-    /// The client that gets the messages, as Redis numbers it: 0 for the client itself, -1 for
-    /// none.
+    /// The REDIRECT id as Redis reports it: 0 without a redirection, -1 without tracking.
     pub fn redirect_number(tracking: Option<&Tracking>) -> i64 {
         tracking.map_or(-1, |tracking| tracking.redirect.unwrap_or(0).cast_signed())
     }
 }
 
-/// The session's part of client-side caching.
+/// A connection's state of client-side caching.
 #[derive(Debug, Default)]
 pub struct Caching {
     /// The tracking options of the client.
@@ -89,8 +90,7 @@ pub struct Caching {
     pub is_called: bool,
     /// The keys of the commands that have not joined a run yet.
     pub keys: RunKeys,
-    /// The memory of these keys and of the prefixes. There may be millions, so it is counted as
-    /// they are added.
+    /// The memory of `keys`. There may be millions of keys, so it is summed as they are added.
     key_bytes: usize,
     prefix_bytes: usize,
 }
@@ -107,12 +107,13 @@ pub struct RunKeys {
     pub written: Vec<Key>,
     /// A number that is higher for each later run of the connection.
     pub number: u64,
-    /// True if a read follows links. Its reply may change without a write to its own key.
+    /// True if a read follows links to other keys. Its reply may then change without a write to its
+    /// own key.
     pub has_linked_read: bool,
 }
 
 impl RunKeys {
-    /// True if the node need not know of any key.
+    /// True if there is no key to register with the node.
     pub fn are_none(&self) -> bool {
         self.read.is_empty() && self.written.is_empty()
     }

@@ -1,6 +1,10 @@
-//! Entries of a collection on their way to a client. They are written from the collection itself,
-//! as far as the output has space: a list of a million elements takes no memory of its own, and
-//! other clients may change it meanwhile.
+//! Writes the elements of a collection to a client, as for LRANGE or HGETALL, without building the
+//! reply in memory.
+//!
+//! The writer holds a shared snapshot of the collection, and encodes entries only while the output
+//! has space. So a reply of a million elements takes no memory of its own, and other clients may
+//! change the collection meanwhile. *Cold* pages, which are on disk, are loaded one window of
+//! entries at a time.
 
 use std::ops::Range;
 
@@ -19,18 +23,20 @@ use crate::framing::scalars::{put_double, put_header};
 /// A longer entry is written in sections.
 const SECTION_LEN_MIN: usize = 256 << 10;
 
-/// About the most sections of an entry. Each takes a pass over all fields of a stream's entry.
+/// The approximate limit on the sections of one entry. Each section takes a pass over all fields of
+/// a stream entry.
 const SECTIONS_MAX: usize = 128;
 
-/// The rest of a reply with entries.
+/// Writes the remaining entries of a reply, as the output gets space.
 #[derive(Debug)]
 pub struct ElementsWriter {
     rest: Elements,
     /// True if a blank precedes the next entry on a line.
     is_separated: bool,
-    /// The next section of a long entry that has begun.
+    /// The start of the next section, while a long entry is partly written.
     position: Option<Position>,
-    /// In a scan of cold pages: a copy of the collection that has loaded these entries.
+    /// While cold pages are scanned: a copy of the collection, and the range of entries that the
+    /// copy has loaded.
     window: Option<Box<(Collection, Range<usize>)>>,
 }
 
@@ -43,7 +49,7 @@ struct Encoder<'s> {
 }
 
 impl ElementsWriter {
-    /// Begins a reply in RESP with its head.
+    /// Writes the RESP header of the reply, and returns the writer of its entries.
     pub fn resp(elements: Elements, out: &mut Output, resp3: bool) -> ElementsWriter {
         let count = elements.count;
         let (marker, len) = match elements.shown {
@@ -68,7 +74,7 @@ impl ElementsWriter {
         ElementsWriter { rest: elements, is_separated, position: None, window: None }
     }
 
-    /// Writes entries until all are written or `out` holds `bytes_max`. True if all are.
+    /// Writes entries until `out` holds `bytes_max`. True once all entries are written.
     pub fn write_on(&mut self, out: &mut Output, protocol: Protocol, bytes_max: usize) -> bool {
         let Some(share) = self.rest.of.take() else { return true };
         let Some(collection) = share.collection() else { return true };
@@ -81,7 +87,7 @@ impl ElementsWriter {
         self.rest.count == 0
     }
 
-    /// Loads and writes one window of a partly cold collection after the other.
+    /// Writes a partly cold collection, loading one window of entries at a time.
     #[cold]
     fn write_windows(
         &mut self,
@@ -92,11 +98,13 @@ impl ElementsWriter {
     ) {
         while self.rest.count > 0 && out.len() < bytes_max {
             let rest = self.rest.numbers();
-            let loaded = |it: &Range<usize>| (it.start.max(rest.start)..it.end.min(rest.end)).len();
-            let window = self.window.take().filter(|it| loaded(&it.1) > 0).unwrap_or_else(|| {
-                let next = collection.window(rest.clone(), self.rest.is_reversed);
-                Box::new((next.collection().to_owned(), next.numbers.clone()))
-            });
+            let loaded =
+                |range: &Range<usize>| (range.start.max(rest.start)..range.end.min(rest.end)).len();
+            let window =
+                self.window.take().filter(|window| loaded(&window.1) > 0).unwrap_or_else(|| {
+                    let next = collection.window(rest.clone(), self.rest.is_reversed);
+                    Box::new((next.collection().to_owned(), next.numbers.clone()))
+                });
             let left_out = rest.len() - loaded(&window.1);
             self.write_entries(window.0.as_ref(), left_out, out, protocol, bytes_max);
             self.window = Some(window);
@@ -155,7 +163,8 @@ impl ElementsWriter {
 #[inline(never)]
 fn put_samples(out: &mut Output, row: RangeRow<'_>, protocol: Protocol) {
     if protocol == Protocol::Line {
-        let values: String = row.values().map(|it| " ".to_owned() + &it.to_string()).collect();
+        let values: String =
+            row.values().map(|value| " ".to_owned() + &value.to_string()).collect();
         return out.extend_from_slice(format!("[{}{values}]", row.timestamp()).as_bytes());
     }
     put_header(out, b'*', 1 + row.values().len());
@@ -167,7 +176,7 @@ fn put_samples(out: &mut Output, row: RangeRow<'_>, protocol: Protocol) {
         if let Some((digits, decimals)) = value.as_short_decimal() {
             put_decimal(out, digits, decimals);
         } else if (1.0..if resp3 { 1e4 } else { 1e11 }).contains(&value.0.abs()) {
-            // Such a fraction has no exponent, and this printer is faster than Rust's.
+            // A number in this range needs no exponent, and `ryu` is faster than Rust's printer.
             out.extend_from_slice(ryu::Buffer::new().format_finite(value.0).as_bytes());
         } else {
             let text = if resp3 { value.resp3_text() } else { value.to_string() };
@@ -192,7 +201,8 @@ impl<'s> Encoder<'s> {
         }
     }
 
-    /// Writes a long entry until `out` holds `bytes_max`. Returns the start of its rest.
+    /// Writes sections of a long entry until `out` holds `bytes_max`. Returns the start of the next
+    /// section, or `None` once the entry is complete.
     #[cold]
     fn put_sections(
         &self,

@@ -1,16 +1,18 @@
-//! The output for one entry of a collection: all of a short entry, or a section of a long one.
+//! One entry of a collection may be too long to copy into a client's output at once. Such an entry
+//! is written in *sections*.
 //!
-//! A long entry is encoded again for each section, and all outside that section is left out. So one
-//! encoder serves both, and no reader needs a copy of a whole entry.
+//! The encoder writes to an [`EntrySink`]. For a short entry the sink is the output itself. A long
+//! entry is encoded again for each section, and a [`Section`] drops all bytes outside its range. So
+//! one encoder serves both cases, and no client needs a copy of a whole entry.
 
 use std::ops::Range;
 
 use crate::framing::output::Output;
 use crate::framing::scalars::{needs_quotes, put_bulk, put_header, put_quoted, put_text};
 
-/// Takes the strings of an entry, and the bytes between them.
+/// Receives the strings of an entry, and the markup between them.
 pub(super) trait EntrySink {
-    /// The output for heads, numbers and brackets.
+    /// The output for headers, numbers and brackets.
     fn markup(&mut self) -> &mut Output;
 
     /// Appends a bulk string of RESP.
@@ -36,7 +38,7 @@ impl EntrySink for Output {
     }
 }
 
-/// The place in an entry at which its next section begins.
+/// The offset in an entry at which the next section begins.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Position {
     /// Counts the bytes of the strings, and one more for each string.
@@ -45,7 +47,7 @@ pub(super) struct Position {
     is_quoted: bool,
 }
 
-/// Passes on a section of an entry.
+/// A sink that passes on only one section of an entry.
 pub(super) struct Section<'o> {
     out: &'o mut Output,
     offsets: Range<usize>,
@@ -61,7 +63,8 @@ impl Section<'_> {
         Section { out, offsets, at, discarded: Output::default() }
     }
 
-    /// Call it after the entry. Returns the start of the next section, unless this was the last.
+    /// Ends the section, after the whole entry was encoded. Returns the start of the next section,
+    /// if any.
     pub fn finish(self) -> Option<Position> {
         let offset = self.offsets.end;
         (self.at.offset >= offset).then_some(Position { offset, ..self.at })

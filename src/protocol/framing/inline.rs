@@ -1,4 +1,4 @@
-//! Inline commands: a line in place of a RESP request, as Redis reads it.
+//! Parses Redis's inline commands: a RESP client may send a plain line in place of an array.
 //!
 //! Blanks separate words, and quotes keep them together, also within a word: `set k a"b c"`.
 
@@ -11,15 +11,17 @@ use crate::framing::quotes::{Original, is_quote, unquote_at};
 pub struct Inline {
     /// The number of bytes that were searched for the line feed.
     scanned: usize,
-    /// The length of the line, or its error, once its words are unquoted. That must not happen
-    /// twice.
+    /// The line's length or its error, cached because the line is unquoted in place and must not be
+    /// unquoted twice.
     found: Option<Result<usize, &'static str>>,
     original: Original,
 }
 
 impl Inline {
-    /// Finds the line at the front of `unread`. Returns its length with its line end, and its words
-    /// in `spans`; `None` if it is not complete. Without new bytes the result stays the same.
+    /// Parses the line at the front of `unread`, and puts its words into `spans`.
+    ///
+    /// Returns the length of the line with its line end, or `None` if it is incomplete. Without new
+    /// bytes the result stays the same.
     ///
     /// # Errors
     /// The text of a protocol error, in Redis's words.
@@ -47,7 +49,7 @@ impl Inline {
         found.map(Some)
     }
 
-    /// Begins with a new line. Call it before the line at the front of `unread` is consumed.
+    /// Prepares for the next line. Call it before the line at the front of `unread` is consumed.
     #[inline]
     pub fn reset(&mut self, unread: &mut [u8]) {
         self.original.restore(unread);
@@ -97,8 +99,8 @@ fn is_blank(byte: u8) -> bool {
 mod tests {
     use super::*;
 
-    /// The words of `line`, or the error. It is read twice, as behind a run that is not answered
-    /// yet.
+    /// The words of `line`, or the error. Polls twice, as a connection does while earlier commands
+    /// are unanswered.
     fn words(line: &str) -> Result<Vec<String>, &'static str> {
         let (mut inline, mut spans) = (Inline::default(), Vec::new());
         let mut bytes = format!("{line}\r\nnext").into_bytes();

@@ -1,8 +1,10 @@
-//! The receive buffer: bytes that have arrived and are not consumed.
+//! The receive buffer of a connection. It must hold a request of hundreds of megabytes, yet cost
+//! little for each of thousands of idle clients.
 //!
-//! Its size follows the bytes that arrive, so an announced length alone costs no memory. The buffer
-//! at most doubles, and only for a request longer than the buffer or after a read that filled it.
-//! An idle buffer shrinks again. A request that has reserved its memory grows within one block.
+//! So its size follows the bytes that arrive, and an announced length alone costs no memory. The
+//! buffer at most doubles per step, and grows only for a request longer than the buffer or after a
+//! read that filled it. An idle buffer shrinks again. A request that has reserved its memory grows
+//! within one allocation.
 
 /// The least free space for a read. It is small because each of ten thousand idle clients keeps a
 /// buffer of this size. A client that fills it gets a larger one.
@@ -18,7 +20,7 @@ pub const IDLE_BYTES: usize = 256;
 /// A buffer larger than this shrinks at once, not only at the next read.
 const RELEASE_BYTES: usize = 4 << 20;
 
-/// Received bytes, the consumed ones already dropped.
+/// The bytes that a client has sent, and that are not consumed yet.
 #[derive(Debug, Default)]
 pub struct InputBuffer {
     /// Initialised over its full length. `start..end` is received and not consumed.
@@ -27,7 +29,8 @@ pub struct InputBuffer {
     end: usize,
     /// The length of the latest read.
     latest: usize,
-    /// The length of the latest request. Its last read may have been short.
+    /// The length of the latest consumed request. `latest` may be far less, if its last read was
+    /// short.
     consumed: usize,
     /// The length of the request as far as it was known when the buffer last grew.
     grown_for: usize,
@@ -39,7 +42,7 @@ impl InputBuffer {
         &self.bytes[self.start..self.end]
     }
 
-    /// The same bytes, for a change in place.
+    /// The unread bytes, for unquoting in place.
     pub fn unread_mut(&mut self) -> &mut [u8] {
         &mut self.bytes[self.start..self.end]
     }
@@ -49,12 +52,12 @@ impl InputBuffer {
         self.start.checked_sub(len).map(|from| &self.bytes[from..self.start])
     }
 
-    /// The memory that the buffer takes, without the untouched rest of a reserved block.
+    /// The memory that the buffer takes, without the untouched rest of a reserved allocation.
     pub fn capacity(&self) -> usize {
         self.bytes.len()
     }
 
-    /// That untouched rest.
+    /// The bytes of a reserved allocation that were never written.
     pub fn untouched_bytes(&self) -> usize {
         self.bytes.capacity() - self.bytes.len()
     }
@@ -102,20 +105,22 @@ impl InputBuffer {
         }
     }
 
-    /// True if the buffer has grown as far as a pipeline of short requests makes it grow.
+    /// True if the buffer has reached the largest size that a pipeline of short requests causes.
     pub fn is_large(&self) -> bool {
         self.bytes.len() >= KEEP_BYTES
     }
 
-    /// Takes one block for a request of this length, if the allocator has it. The blocks that
-    /// growth leaves behind are too short for the next copies, and still count under `ulimit`.
+    /// Allocates space for a whole request of `len` bytes at once, if the allocator can.
+    ///
+    /// Growing in steps would leave freed blocks behind. They are too short for the next step, and
+    /// still count against `ulimit`.
     pub fn reserve(&mut self, len: usize) {
         if len > 2 * self.bytes.capacity() {
             let _ = self.bytes.try_reserve_exact(len + READ_BYTES - self.bytes.len());
         }
     }
 
-    /// Drops everything.
+    /// Drops all unread bytes.
     pub fn clear(&mut self) {
         self.start = self.end;
     }
@@ -125,8 +130,8 @@ impl InputBuffer {
     pub fn space(&mut self, needed: usize) -> &mut [u8] {
         let unread = self.end - self.start;
         let len = self.bytes.len();
-        // A client that writes values of some 10 KB would otherwise have its buffer cut and zeroed
-        // for each of them.
+        // Keep the buffer of a client that writes values of some 10 KB. It would otherwise be
+        // shrunk and zeroed again for each value.
         let is_needed = len <= KEEP_BYTES && self.consumed >= len / 8;
         let idle = unread == 0 && len > READ_BYTES && self.latest < len / 8 && !is_needed;
         let filled = self.latest > 0 && self.end == len && len < KEEP_BYTES;
@@ -150,7 +155,8 @@ impl InputBuffer {
             self.grown_for = needed;
             self.resize(wanted.min(2 * len).max(unread + READ_BYTES));
         } else if unread == 0 {
-            // Otherwise long requests would wander to the end, be cut there, and double the buffer.
+            // Restart at the front. Otherwise long requests would drift to the end of the buffer,
+            // be split there, and double it.
             (self.start, self.end) = (0, 0);
         } else if len - self.end < READ_BYTES {
             self.compact();
@@ -158,7 +164,7 @@ impl InputBuffer {
         &mut self.bytes[self.end..]
     }
 
-    /// Adds the first `len` bytes of the space to the unread bytes.
+    /// Marks the first `len` bytes of [`InputBuffer::space`] as received.
     ///
     /// # Panics
     /// If the space was shorter.
@@ -181,7 +187,7 @@ impl InputBuffer {
         if len > self.bytes.len() {
             let has_block = self.bytes.capacity() >= self.bytes.len() + READ_BYTES;
             let len = if has_block { len.min(self.bytes.capacity()) } else { len };
-            // Under `ulimit` a long block may find no place. Then the space runs out, a read gives
+            // Under `ulimit` a large allocation may fail. The space then runs out, a read returns
             // no bytes, and the front end closes this client.
             if self.bytes.try_reserve_exact(len - self.bytes.len()).is_ok() {
                 self.bytes.resize(len, 0);

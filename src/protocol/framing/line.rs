@@ -1,4 +1,5 @@
-//! The line protocol, for telnet and netcat: one line in, one line out.
+//! The line protocol lets people use a node with telnet or netcat: one line in, one line out. This
+//! file parses its requests and writes its replies.
 //!
 //! A request ends with LF, CRLF or the end of the client's bytes, and a reply with LF. Empty lines
 //! are ignored. Blanks separate words. If the last argument is a value (the row of the command says
@@ -69,7 +70,8 @@ use crate::framing::scalars::{put_escaped, put_quoted};
 pub struct Lines {
     /// The number of bytes that were searched for the line feed.
     scanned: usize,
-    /// The result for the current line, once its words are unquoted. That must not happen twice.
+    /// The result for the current line, cached because the line is unquoted in place and must not
+    /// be unquoted twice.
     found: Option<Result<usize, BadLine>>,
     original: Original,
     /// True if the current line ends with a carriage return.
@@ -78,7 +80,7 @@ pub struct Lines {
     has_first: bool,
 }
 
-/// A line that is no request.
+/// The reason why a line is not a valid request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum BadLine {
     /// The line is longer than allowed. The connection ends.
@@ -89,21 +91,24 @@ pub enum BadLine {
     Unbalanced(usize),
 }
 
-/// What a command takes at the end of its line. A place counts the words from the command's name.
+/// What a command takes at the end of its line. Positions count words, and the command's name is
+/// word 0.
 #[derive(Clone, Copy, Debug)]
 pub enum Tail {
     /// Single words.
     Words,
-    /// The rest of the line as one value, from this place on.
+    /// The rest of the line as one value, from the word at this position on.
     Value(usize),
-    /// Another command, whose name is at this place.
+    /// Another command, whose name is the word at this position.
     Command(usize),
 }
 
 impl Lines {
-    /// Finds the line at the front of `unread`. Returns its length with its line end, and its words
-    /// in `spans` (none for an empty line); `None` if the line is not complete. Without new bytes
-    /// the result stays the same. `tail_of` looks up a command by its name.
+    /// Parses the line at the front of `unread`, and puts its words into `spans`.
+    ///
+    /// Returns the length of the line with its line end, or `None` if it is incomplete. An empty
+    /// line has no words. Without new bytes the result stays the same. `tail_of` looks up a command
+    /// by its name.
     pub fn poll(
         &mut self,
         unread: &mut [u8],
@@ -140,7 +145,7 @@ impl Lines {
         found.map(Some)
     }
 
-    /// Begins with a new line. Call it before the line at the front of `unread` is consumed.
+    /// Prepares for the next line. Call it before the line at the front of `unread` is consumed.
     pub fn reset(&mut self, unread: &mut [u8]) {
         self.original.restore(unread);
         *self = Lines { has_first: true, ..Lines::default() };
@@ -165,9 +170,10 @@ fn is_blank(byte: u8) -> bool {
     byte == b' ' || byte == b'\t'
 }
 
-/// Finds the words of a line without its line feed, and removes their quotes. If the command takes
-/// the rest of the line, that is the last word. Returns false, and only the first word, if the
-/// quotes are not balanced.
+/// Splits a line, without its line feed, into words and removes their quotes.
+///
+/// If the command takes the rest of the line, that rest is the last word. With unbalanced quotes
+/// the result is false, and `spans` has only the first word.
 pub fn split(line: &mut [u8], spans: &mut Vec<Span>, tail_of: fn(&[u8]) -> Tail) -> bool {
     let line = without_return(line);
     let (mut name_at, mut rest_at) = (0, 0);
@@ -182,7 +188,9 @@ pub fn split(line: &mut [u8], spans: &mut Vec<Span>, tail_of: fn(&[u8]) -> Tail)
         } else if !spans.is_empty() && is_quote(line[at]) {
             // A quote within a word is part of it, as in `HSET h f {"a":1}`.
             match unquote_at(line, at, at) {
-                Some((next, end)) if line.get(next).is_none_or(|&it| is_blank(it)) => (next, end),
+                Some((next, end)) if line.get(next).is_none_or(|&byte| is_blank(byte)) => {
+                    (next, end)
+                }
                 _ => {
                     spans.truncate(1);
                     return false;
@@ -270,7 +278,7 @@ pub fn write(out: &mut Vec<u8>, shape: ReplyShape, reply: &Reply) {
     out.push(b'\n');
 }
 
-/// Appends a message, which no request has asked for. Its first item, in capitals, is the label.
+/// Appends a push message. Its first item, in capitals, is the label.
 fn put_push(out: &mut Vec<u8>, items: &[Reply]) {
     let Some((kind, items)) = items.split_first() else { return };
     let label = out.len();
@@ -306,7 +314,7 @@ enum ListItem<'a> {
     Pair(&'a Reply, &'a Reply),
 }
 
-/// The beginning of a list with these items. A blank precedes each item.
+/// The label that begins a list of `count` items. A blank must precede each item.
 pub fn list_label(count: usize) -> &'static [u8] {
     if count == 0 { b"VALUES: (empty)" } else { b"VALUES:" }
 }

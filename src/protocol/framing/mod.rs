@@ -1,4 +1,6 @@
-//! Bytes to words, and replies to bytes. Nothing here knows a command or a client.
+//! The wire formats: parses bytes into the words of a request, and encodes replies into bytes.
+//!
+//! This module knows no commands and no users.
 //!
 //! | file | idea |
 //! |---|---|

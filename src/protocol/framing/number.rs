@@ -1,5 +1,5 @@
-//! Decimal integers as Redis reads and writes them. `types::parse_integer` defines the format.
-//! Numbers are written straight into a buffer, because every reply contains lengths.
+//! Writes decimal numbers straight into a buffer, without formatting machinery, because every reply
+//! contains lengths. The format is that of Redis, which `types::parse_integer` reads.
 
 /// Appends the digits of `number`.
 pub fn put_i64(out: &mut Vec<u8>, number: i64) {

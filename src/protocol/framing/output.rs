@@ -1,6 +1,7 @@
-//! The output of a connection: the bytes that the client has not taken yet. Short pieces are copied
-//! into one buffer. A long value is not copied: the output shares it with the store until the
-//! socket has taken it.
+//! The send buffer of a connection: the reply bytes that the socket has not taken yet.
+//!
+//! Short pieces are copied into one buffer. A long value is not copied: the output shares it with
+//! the store by reference count, and sends it with a vectored write.
 //!
 //! So a client that asks for a large value many times and does not read costs only a few bytes.
 //! Most replies are short: then the output is one buffer, and leaves with one plain write.
@@ -18,7 +19,7 @@ const SHARED_BYTES_MIN: usize = 16 << 10;
 /// The most pieces of one vectored write. The system takes at most 1024 (IOV_MAX).
 const PIECES_MAX: usize = 64;
 
-/// Bytes for a client, in order. The first ones may be written already.
+/// The bytes for a client, in order. A prefix of them may be written already.
 #[derive(Debug, Default)]
 pub struct Output {
     /// The copied bytes.
@@ -31,7 +32,7 @@ pub struct Output {
     share_written: usize,
     /// The number of bytes of shared values that are not written.
     shared_len: usize,
-    /// See [`Output::shares_added`].
+    /// The number of shared values that were ever added.
     shares_added: u64,
 }
 
@@ -82,7 +83,7 @@ impl Output {
         self.own.capacity() + self.shares.capacity() * size_of::<(usize, Value)>()
     }
 
-    /// Frees memory that the next replies will hardly need.
+    /// Shrinks the buffers of an empty output to about `bytes` each.
     pub fn shrink_to(&mut self, bytes: usize) {
         if self.is_empty() {
             self.own.shrink_to(bytes);
@@ -118,8 +119,8 @@ impl Output {
 
     /// Appends a value. A long one is shared, any other is copied.
     pub fn put_value(&mut self, value: &Value) {
-        // Sharing keeps the whole record in memory, so do it only for the value: the short name of
-        // a key must not keep a long value.
+        // A share keeps its whole record (key and value) in memory. So copy a small part of a
+        // record: a key must not pin its long value.
         if let Content::Whole(bytes) = value.content()
             && (bytes.len() < SHARED_BYTES_MIN || value.record_bytes() > 2 * bytes.len())
         {
@@ -130,7 +131,7 @@ impl Output {
         self.shares_added += 1;
     }
 
-    /// Appends an output of which nothing is written yet. Its long values stay shared.
+    /// Appends another output, which must be wholly unwritten. Its long values stay shared.
     pub(crate) fn append(&mut self, other: Output) {
         let start = self.own.len();
         self.own.extend_from_slice(&other.own);

@@ -1,10 +1,16 @@
-//! A long reply, written in parts as the client reads it.
+//! Writes a long reply in parts, as the client reads it.
 //!
-//! MGET can name one value a million times, and KEYS can list every key. The whole reply would need
-//! far more memory than anything else of the client. So a list is kept as items that share the
-//! store's values, and is written as far as the output has space. The same holds for a long text in
-//! the line protocol, which must be copied because it is escaped. The bytes on the wire are the
-//! same as without parts.
+//! MGET can name one value a million times, and KEYS can list every key. Encoded at once, such a
+//! reply would need far more memory than the rest of its connection. So [`Parts`] keeps a stack of
+//! unfinished lists and strings, whose items share the store's values, and encodes only while the
+//! output has space. The line protocol also needs parts for one long string, because escaping
+//! copies it. The bytes on the wire are the same as without parts.
+//!
+//! Three kinds of reply need more than encoding:
+//!
+//! - A *deferred* read is evaluated only when its turn in the output comes.
+//! - A *cold* reply has data on disk. A reader thread writes it, one *window* of bytes at a time.
+//! - A *remote* reply is encoded by another node, and only relayed here.
 
 use std::borrow::Cow;
 use std::{iter, vec};
@@ -20,8 +26,10 @@ use crate::framing::elements::ElementsWriter;
 use crate::framing::output::Output;
 use crate::framing::{Protocol, line, resp, scalars};
 
-/// The line protocol escapes a text in pieces of this many bytes. In a list it always quotes a
-/// longer text, because it would have to read all of it to find blanks.
+/// The line protocol escapes a string in pieces of this many bytes.
+///
+/// In a list, a longer string is always quoted, because finding blanks would take a pass over all
+/// of it.
 const TEXT_BYTES: usize = 64 << 10;
 
 /// A list of at most this many numbers is written at once, even into a full output.
@@ -30,36 +38,36 @@ const SHORT_LIST_LEN: usize = 16;
 /// A reader thread writes this many bytes of a cold reply at a time.
 const COLD_WINDOW_BYTES: usize = 256 << 10;
 
-/// About the memory of the pages that a cold reply has loaded.
+/// The approximate memory of the pages that a cold reply has loaded.
 const COLD_PAGES_BYTES: usize = 1 << 20;
 
-/// The rest of the current reply. Empty if there is none.
+/// The unwritten rest of the current reply. Empty between replies.
 #[derive(Debug, Default)]
 pub struct Parts {
     /// The lists and texts that are partly written, the innermost last.
     open: Vec<Part>,
     protocol: Protocol,
-    /// True if it leaves cold values to a [`ColdReply`]. Otherwise it waits for the disk.
+    /// True to hand cold values to a reader thread as a [`ColdReply`], false to read the disk here.
     avoids_disk: bool,
     on_damage: OnDamage,
-    /// The codes of the errors that came up only during the writing, and are not counted yet.
+    /// The codes of errors that arose only during writing, and are not in the statistics yet.
     late_errors: Vec<Cow<'static, str>>,
 }
 
 /// What happens when a deferred read meets a damaged block.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum OnDamage {
-    /// Its reply is an error.
+    /// The read's reply is an error.
     #[default]
     Fails,
     /// The writing stops, so that the read can be tried again.
     Stops,
-    /// It has stopped.
+    /// The writing has stopped at a damaged block.
     HasStopped,
 }
 
 impl OnDamage {
-    /// True if the writing stops before these outcomes.
+    /// True if the writing must stop before these outcomes, because one of them is damaged.
     fn stops_at(&mut self, outcomes: &[Outcome]) -> bool {
         if *self != OnDamage::Fails {
             let is_damaged = outcomes.iter().any(Outcome::has_unreadable);
@@ -88,12 +96,12 @@ enum Part {
     /// The several replies to one command.
     Several(vec::IntoIter<Reply>),
     Streamed(StreamedWriter),
-    /// A reply whose bytes the session gets from another node.
+    /// A reply whose bytes the connection gets from another node.
     Remote(RemoteReply),
     /// A reply or an item with cold pages. `None` while a reader thread has it.
     Cold(Option<Box<ColdReply>>),
     Deferred(Box<DeferredWriter>),
-    /// The working memory of the reply, which ends when the output has space again.
+    /// The reply's working memory, which is released when the output has space again.
     Reserved(Reserved),
 }
 
@@ -101,9 +109,9 @@ enum Part {
 #[derive(Debug)]
 struct DeferredWriter {
     reply: DeferredReply,
-    /// An item of a list has no shape.
+    /// The reply's shape. `None` if the read is an item of a list.
     shape: Option<ReplyShape>,
-    /// The number of its written items, if it loads them in windows.
+    /// The number of items written so far, if the read loads its items in windows.
     written: usize,
 }
 
@@ -116,7 +124,7 @@ struct StreamedWriter {
 }
 
 impl StreamedWriter {
-    /// Writes one more window. True if that was the last one.
+    /// Writes the next piece of the string. True if that piece was the last.
     fn write_on(&mut self, out: &mut Output, protocol: Protocol) -> bool {
         let is_quoted = self.end == b"\"";
         let len = self.encoder.advance(TEXT_BYTES, &mut |piece| match protocol {
@@ -130,17 +138,18 @@ impl StreamedWriter {
     }
 }
 
-/// The rest of a reply that needs the disk, or of such an item. A reader writes it in windows.
+/// The rest of a reply, or of a list item, that needs the disk. A reader thread writes it in
+/// windows.
 #[derive(Debug)]
 pub struct ColdReply {
-    /// The reply until its first window. An item of a list has no shape.
+    /// The reply, until its first window is written. An item of a list has no shape.
     unwritten: Option<(Option<ReplyShape>, Reply)>,
     parts: Parts,
     window: Output,
 }
 
 impl ColdReply {
-    /// The deferred read that its next window evaluates.
+    /// The deferred read that the next window evaluates.
     fn next_read(&self) -> Option<&DeferredRead> {
         if let Some((_, Reply::Deferred(deferred))) = &self.unwritten {
             return Some(&deferred.read);
@@ -151,29 +160,31 @@ impl ColdReply {
         })
     }
 
-    /// About the memory of the whole values that its next window loads.
+    /// The approximate memory of the whole values that the next window loads.
     pub fn load_bytes(&self) -> usize {
         self.next_read().map_or(0, |read| read.load_bytes())
     }
 
-    /// True if its window has stopped at a damaged block. Write it again after a pause.
+    /// True if writing has stopped at a damaged block. Try the window again after a pause.
     pub fn awaits_repair(&self) -> bool {
         self.parts.on_damage == OnDamage::HasStopped
     }
 
-    /// Lets each further damaged value become an error.
+    /// Stops waiting for repairs: from here on, a damaged value becomes an error reply.
     pub fn end_repair_wait(&mut self) {
         self.parts.on_damage = OnDamage::Fails;
     }
 
-    /// True if its next window may take a pass over a whole value.
+    /// True if the next window may take a pass over a whole value.
     pub fn is_long(&self) -> bool {
         matches!(self.unwritten, Some((_, Reply::Streamed(_))))
             || self.next_read().is_some_and(|read| read.is_long())
     }
 
-    /// Reads the disk, and writes the next window. A damaged block in the first one makes the reply
-    /// an error. After that the client has a part of the reply, and this returns false.
+    /// Reads the disk, and writes the next window.
+    ///
+    /// A damaged block in the first window turns the reply into an error. In a later window it
+    /// makes this method return false, because the client already has a part of the reply.
     pub fn write_window(&mut self) -> bool {
         let Some((shape, reply)) = self.unwritten.take() else {
             return cold::catch(|| self.parts.write_on(&mut self.window, COLD_WINDOW_BYTES))
@@ -186,15 +197,17 @@ impl ColdReply {
         true
     }
 
-    /// Makes the reply an error, because its values find no memory. False if it has begun already.
+    /// Turns the reply into an error, because there is no memory for its values. False if the reply
+    /// has begun already.
     pub fn give_up(&mut self) -> bool {
         let Some((shape, _)) = self.unwritten.take() else { return false };
-        // No error may invite the client to repeat the writes beside this read.
+        // Say UNKNOWN: an error that means "not done" would invite the client to repeat the writes
+        // that came with this read.
         self.begin(shape, Reply::of_failure(Failure::Unserved(Unknown::Dropped.into())));
         true
     }
 
-    /// Takes the code of each error in its window, for the statistics.
+    /// Takes the codes of the errors in the latest window, for the statistics.
     pub fn take_errors(&mut self) -> Vec<Cow<'static, str>> {
         std::mem::take(&mut self.parts.late_errors)
     }
@@ -213,7 +226,7 @@ impl ColdReply {
 }
 
 impl Parts {
-    /// Parts for a thread that must not wait for the disk.
+    /// A writer for a thread that must not wait for the disk.
     pub fn avoiding_disk() -> Parts {
         Parts { avoids_disk: true, ..Parts::default() }
     }
@@ -233,7 +246,7 @@ impl Parts {
         if let Some(Part::Cold(reply)) = self.open.last_mut() { reply.take() } else { None }
     }
 
-    /// Takes that reply back, and appends its new window to `out`.
+    /// Takes a cold reply back from the reader thread, and appends its new window to `out`.
     pub fn return_cold(&mut self, mut reply: Box<ColdReply>, out: &mut Output) {
         out.append(std::mem::take(&mut reply.window));
         self.open.pop();
@@ -242,7 +255,7 @@ impl Parts {
         }
     }
 
-    /// True if a reader thread must write this reply. The items of a list are asked one by one.
+    /// True if a reader thread must write this reply. For a list, each item is checked on its own.
     fn is_for_reader(&self, reply: &Reply) -> bool {
         matches!(
             reply,
@@ -316,7 +329,7 @@ impl Parts {
         if let Some(Part::Remote(handle)) = self.open.last() { Some(handle) } else { None }
     }
 
-    /// Goes on after a remote reply.
+    /// Continues after a remote reply is fully relayed.
     pub fn end_remote(&mut self) {
         self.open.pop_if(|part| matches!(part, Part::Remote(_)));
     }
@@ -331,7 +344,7 @@ impl Parts {
         bytes_max: usize,
     ) {
         debug_assert!(self.is_empty(), "one reply after the other");
-        // Most replies are these. They need not pay for the code of all others.
+        // The fast path: most replies are scalars or short lists of numbers.
         if has_one_part(&reply) && protocol != Protocol::Line {
             return resp::write(out, &reply, protocol == Protocol::Resp3);
         }
@@ -466,8 +479,11 @@ impl Parts {
                 scalars::put_header(out, b'%', items.len() / 2);
                 self.open(items, false, b"");
             }
-            // XINFO STREAM FULL may hold more entries than the memory.
-            Reply::Map(pairs) if !self.avoids_disk && pairs.iter().any(|(_, it)| it.is_cold()) => {
+            // Write a cold map item by item: XINFO STREAM FULL may have more entries than fit into
+            // memory.
+            Reply::Map(pairs)
+                if !self.avoids_disk && pairs.iter().any(|(_, value)| value.is_cold()) =>
+            {
                 let items = pairs.into_iter().flat_map(<[Reply; 2]>::from).collect();
                 self.put_resp(out, if resp3 { Reply::Keyed(items) } else { Reply::Array(items) });
             }
@@ -513,13 +529,13 @@ impl Parts {
         }
     }
 
-    /// Keeps working memory until the rest is written. The output must be full.
+    /// Holds working memory until the rest of the reply is written. The output must be full.
     pub fn hold(&mut self, mut reserved: Reserved) {
         reserved.merge(self.take_reserved());
         self.open.insert(0, Part::Reserved(reserved));
     }
 
-    /// Takes that memory out again.
+    /// Takes back the memory that [`Parts::hold`] was given.
     pub fn take_reserved(&mut self) -> Reserved {
         let Some(Part::Reserved(held)) = self.open.first_mut() else { return Reserved::default() };
         let reserved = std::mem::take(held);
@@ -527,23 +543,23 @@ impl Parts {
         reserved
     }
 
-    /// The memory of the rest, without shared values.
+    /// The memory of the unwritten rest, without shared values.
     pub fn own_bytes(&self) -> usize {
         let items = |part: &Part| match part {
             // The allocation lives until the last item is written.
             Part::Items { items, .. } => size_of_val(items.as_slice()),
             Part::Text { .. } | Part::Elements(..) | Part::Remote(_) | Part::Reserved(_) => 0,
-            // About the buffers of its encoder.
+            // An estimate of the encoder's buffers.
             Part::Streamed(_) => TEXT_BYTES,
             Part::Cold(Some(cold)) if cold.unwritten.is_none() => COLD_PAGES_BYTES,
             Part::Cold(_) | Part::Deferred(_) => 0,
-            // Each confirms a subscription, in a list of three items.
+            // Each reply confirms a subscription, in a list of three items.
             Part::Several(replies) => 4 * size_of_val(replies.as_slice()),
         };
         self.open.iter().map(items).sum()
     }
 
-    /// Calls a function for each shared value in the rest.
+    /// Calls `visit` for each shared value in the unwritten rest.
     pub fn for_each_share(&self, visit: &mut impl FnMut(&Value)) {
         for part in &self.open {
             match part {
@@ -568,7 +584,7 @@ impl Parts {
     }
 }
 
-/// A [`Reply::Keyed`] as a list of pairs, without a copy. Other replies stay as they are.
+/// Converts a [`Reply::Keyed`] to a list of pairs, without a copy. Other replies stay as they are.
 fn in_pairs(reply: Reply) -> Reply {
     let Reply::Keyed(items) = reply else { return reply };
     let mut items = items.into_iter();

@@ -1,4 +1,8 @@
-//! Messages from a node to its clients, encoded once for all receivers.
+//! Push messages, which a client gets without a request: Pub/Sub messages, invalidations of
+//! client-side caching, and maintenance notices.
+//!
+//! One message may go to thousands of clients, so it is encoded once per protocol and its bytes are
+//! shared.
 
 use std::sync::OnceLock;
 use std::time::Duration;
@@ -9,20 +13,21 @@ use nodesync_commands::table::{Reply, ReplyShape};
 use crate::framing::output::Output;
 use crate::framing::{Protocol, line, resp};
 
-/// The channel on which a RESP2 client gets messages about changed keys.
+/// The channel on which a RESP2 client gets invalidations.
 pub const CHANNEL: &str = "__redis__:invalidate";
 
-/// A message for any number of clients. It is encoded when the first client of each protocol gets
-/// it. The other clients share the bytes.
+/// A push message for any number of clients.
+///
+/// It is encoded when the first client of each protocol gets it. The other clients share the bytes.
 #[derive(Clone, Debug)]
 pub struct Push {
     reply: Reply,
-    /// The message in RESP2, if that differs: there it comes on a channel.
+    /// The RESP2 form of the message, if it differs. RESP2 sends an invalidation on a channel.
     in_resp2: Option<Reply>,
-    /// For an invalidation: the log entry of its change, or 0 for a change beside the log.
+    /// For an invalidation: the log index of the change, or 0 for a change outside the log.
     pub entry: Option<Index>,
     len: usize,
-    /// The memory that the replies point to.
+    /// The heap memory of `reply` and `in_resp2`.
     reply_bytes: usize,
     /// The bytes in RESP2, in RESP3 and on a line.
     encodings: [OnceLock<Value>; 3],
@@ -36,7 +41,7 @@ impl Push {
         Push { len, reply_bytes, reply, in_resp2: None, entry: None, encodings }
     }
 
-    /// Tells a client that these keys have changed, or all keys.
+    /// Tells a client that `keys` have changed. `None` stands for all keys.
     pub fn invalidation(keys: Option<Vec<Key>>) -> Push {
         let list_bytes = keys.as_ref().map_or(0, Vec::len) * size_of::<Reply>();
         // The name of a stored key shares its record, and would keep the value in memory.
@@ -60,16 +65,18 @@ impl Push {
     pub fn invalidated_keys(&self) -> Option<impl Iterator<Item = &Key>> {
         let Reply::Push(words) = &self.reply else { return None };
         let [_, Reply::Array(keys)] = &words[..] else { return None };
-        Some(keys.iter().filter_map(|it| if let Reply::Bulk(key) = it { Some(key) } else { None }))
+        Some(
+            keys.iter()
+                .filter_map(|item| if let Reply::Bulk(key) = item { Some(key) } else { None }),
+        )
     }
 
-    /// True if it reports a change of this log entry, or of a later one.
+    /// True if this invalidation reports a change of the log entry `entry`, or of a later entry.
     pub fn is_since(&self, entry: Index) -> bool {
         self.entry >= Some(entry)
     }
 
-    /// Tells a client that its tracking is broken: the client `redirect`, which should get the
-    /// messages about changed keys, has left.
+    /// Tells a client that its tracking is broken, because its REDIRECT client has disconnected.
     pub fn broken_redirect(redirect: i64) -> Push {
         let words = vec![Reply::text("tracking-redir-broken"), Reply::Integer(redirect)];
         // RESP2 has no such message.
@@ -85,15 +92,17 @@ impl Push {
         Push { in_resp2: Some(Reply::Several(Vec::new())), ..Push::new(Reply::Push(words)) }
     }
 
-    /// Makes StackExchange.Redis read the roles of all nodes again. It is the message that this
-    /// client itself publishes after it has changed a master.
+    /// Makes StackExchange.Redis read the roles of all nodes again.
+    ///
+    /// That library publishes the same message itself after it has changed a master.
     pub fn role_reminder() -> Push {
         let words = ["message", "__Booksleeve_MasterChanged", "*"];
         Push::new(Reply::Push(words.map(Reply::text).into()))
     }
 
-    /// True for messages about changed keys. Only clients with RESP3, or on the channel for them,
-    /// get these.
+    /// True for an invalidation, and for the other messages that RESP2 has no push form for.
+    ///
+    /// Only a client that speaks RESP3, or has subscribed to [`CHANNEL`], gets these messages.
     pub fn is_invalidation(&self) -> bool {
         self.in_resp2.is_some()
     }
@@ -104,7 +113,7 @@ impl Push {
         self.len
     }
 
-    /// The memory that it points to. That grows with the first client of each protocol.
+    /// The heap memory of the message. It grows with the first receiver of each protocol.
     pub fn own_bytes(&self) -> usize {
         let encodings = self.encodings.iter().filter_map(OnceLock::get);
         self.reply_bytes + encodings.map(Value::record_bytes).sum::<usize>()

@@ -1,4 +1,5 @@
-//! Quoted arguments, as `redis-cli` reads them: `"a b\n"` with escapes, `'a b'` with `\'` alone.
+//! Unquotes the arguments of inline commands and of the line protocol, by the rules of `redis-cli`:
+//! `"a b\n"` has escapes, and `'a b'` has only `\'`.
 //!
 //! An escape sequence is longer than its byte, so an argument is unquoted in place, in the receive
 //! buffer.
@@ -8,8 +9,10 @@ pub fn is_quote(byte: u8) -> bool {
     matches!(byte, b'"' | b'\'')
 }
 
-/// Unquotes the text that the quote at `line[from]` opens, and writes it to `line[to..]`. Returns
-/// the offset after the closing quote and the end of the written text; `None` without such a quote.
+/// Unquotes the string that begins with the quote at `line[from]`, and writes it to `line[to..]`.
+///
+/// Returns the offset after the closing quote and the end of the written bytes, or `None` if the
+/// quote is not closed.
 pub fn unquote_at(line: &mut [u8], mut from: usize, mut to: usize) -> Option<(usize, usize)> {
     let quote = line[from];
     from += 1;
@@ -21,7 +24,7 @@ pub fn unquote_at(line: &mut [u8], mut from: usize, mut to: usize) -> Option<(us
     Some((from + 1, to))
 }
 
-/// The first byte of `text`, which is within quotes, and the length of its notation.
+/// Decodes the first byte of the quoted `text`. Returns the byte and the length of its notation.
 fn unescape(text: &[u8], quote: u8) -> (u8, usize) {
     match (quote, text) {
         (b'"', &[b'\\', b'x', high, low, ..]) if [high, low].iter().all(u8::is_ascii_hexdigit) => {
@@ -44,8 +47,10 @@ fn unescape(text: &[u8], quote: u8) -> (u8, usize) {
     }
 }
 
-/// A line as the client has sent it, kept while the receive buffer holds it unquoted. SLOWLOG and
-/// MONITOR read consumed requests again, and would take a part of a password for a command.
+/// A copy of a line as the client has sent it, kept while the receive buffer holds it unquoted.
+///
+/// SLOWLOG and MONITOR parse consumed requests again. Without the quotes, they could take a part of
+/// a password for a command.
 #[derive(Debug, Default)]
 pub struct Original(Vec<u8>);
 

@@ -13,8 +13,7 @@
 //!
 //! In Redis, a word beyond the limits ends the connection. A client that is still sending would
 //! then see a broken pipe instead of the reason. Here the rest of the request is read and dropped
-//! ([`Rest`]), which is possible because the length of the word is known, and the client gets an
-//! error.
+//! ([`Rest`]), and the client gets an error. That works because the word's length is known.
 
 use nodesync_base::types::{Rejected, Unserved, VALUE_LEN_MAX, parse_integer};
 use nodesync_commands::table::{Args, Reply, Span};
@@ -42,7 +41,8 @@ pub struct Bounds {
     pub arguments_max: usize,
     /// Most bytes of a word.
     pub value_bytes_max: usize,
-    /// True if a serialized value follows these words. It may have up to [`VALUE_LEN_MAX`] bytes.
+    /// Returns true if RESTORE's payload follows these words. It may have up to [`VALUE_LEN_MAX`]
+    /// bytes.
     pub precedes_payload: fn(Args<'_>) -> bool,
     /// Most bytes of the whole request.
     pub request_bytes_max: usize,
@@ -56,20 +56,20 @@ pub struct Bounds {
 /// An invalid request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum BadRequest {
-    /// The text of a protocol error. The bytes after it cannot be understood.
+    /// A protocol error, with its text. The bytes after the error cannot be parsed.
     Broken(String),
     /// A word is too long, or makes the request too long. The words before it are known.
     TooLong(TooLong),
 }
 
-/// A word that is too long, and the end of its request.
+/// The length and the position of a word that is too long.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TooLong {
     /// The length of the word.
     pub len: usize,
     /// The number of bytes of the request before the word.
     pub at: usize,
-    /// The number of words after it.
+    /// The number of words after the long word.
     pub behind: usize,
 }
 
@@ -91,12 +91,14 @@ pub struct Parser {
 }
 
 impl Parser {
-    /// Continues to parse the first request in `unread`. Returns its length once it is complete,
-    /// with its words in `spans`, and `None` if bytes are missing. A request without words (`*0`,
-    /// an empty line) has a length and no spans. Without new bytes the result stays the same.
+    /// Continues to parse the first request in `unread`, and puts its words into `spans`.
+    ///
+    /// Returns the request's length once it is complete, or `None` if bytes are missing. A request
+    /// without words (`*0`, an empty line) has a length and no spans. Without new bytes the result
+    /// stays the same.
     ///
     /// # Errors
-    /// The request is malformed or too long; `spans` has the words before that place.
+    /// The request is malformed or too long. `spans` has the words before the error.
     pub fn poll(
         &mut self,
         unread: &[u8],
@@ -104,7 +106,7 @@ impl Parser {
         bounds: &Bounds,
     ) -> Result<Option<usize>, BadRequest> {
         let parsed = match self.parse(unread, spans, bounds) {
-            // Ask only about a long word, so that other requests pay nothing.
+            // Look for RESTORE only after a word was too long, so that other requests pay nothing.
             Err(BadRequest::TooLong(_)) if (bounds.precedes_payload)(Args::new(unread, spans)) => {
                 self.parse_payload(unread, spans, bounds)
             }
@@ -113,7 +115,8 @@ impl Parser {
         parsed.map_err(|bad| {
             self.reset(); // the same bytes give the same error again
             match bad {
-                // The first word is the name of the command. Without it, no command can be refused.
+                // The first word is the command's name. If even the name is too long, there is no
+                // command to refuse.
                 BadRequest::TooLong(word) if !bounds.forgives || spans.is_empty() => {
                     BadRequest::Broken(bounds.complain(word))
                 }
@@ -122,7 +125,7 @@ impl Parser {
         })
     }
 
-    /// Continues at the word that was too long for `bounds`.
+    /// Parses again from the word that was too long, with the larger limit of a payload.
     #[cold]
     fn parse_payload(
         &mut self,
@@ -165,7 +168,7 @@ impl Parser {
         Ok(None)
     }
 
-    /// Begins with a new request. Call it once the request is consumed.
+    /// Prepares for the next request. Call it once the current request is consumed.
     pub fn reset(&mut self) {
         *self = Parser::default();
     }
@@ -180,7 +183,7 @@ impl Parser {
         self.at + self.awaited_len
     }
 
-    /// The probable length of the request, of which this many words are parsed.
+    /// Estimates the length of the whole request from the `words` that are parsed so far.
     pub fn expected(&self, words: usize) -> usize {
         const SAMPLE_WORDS_MIN: usize = 16;
         let missing = self.missing.filter(|_| words >= SAMPLE_WORDS_MIN).unwrap_or(0);
@@ -189,7 +192,8 @@ impl Parser {
         self.needed() + rest + rest / 16
     }
 
-    /// The length of the whole words of an incomplete request, and the rest after them.
+    /// Prepares to drop an incomplete request. Returns the length of its complete words, and its
+    /// [`Rest`].
     pub fn rest(&self) -> Option<(usize, Rest)> {
         Some((self.at, Rest { missing: 0, behind: self.missing?, dropped: 0 }))
     }
@@ -210,7 +214,7 @@ impl Parser {
             Length::Incomplete => Ok(None),
             Length::TooLong => Err("too big mbulk count string".into()),
             Length::Is(count, len) => match usize::try_from(count) {
-                // Refuse it before the spans of that many words cost memory.
+                // Refuse the count before the spans of that many words cost memory.
                 Ok(count) if count > bounds.arguments_max => {
                     Err(format!("{} multibulk length", bounds.complaint))
                 }
@@ -240,13 +244,13 @@ impl Bounds {
 pub struct Rest {
     /// The missing bytes of the current word, including its CRLF.
     missing: usize,
-    /// The number of words after it.
+    /// The number of words after the current word.
     behind: usize,
     dropped: usize,
 }
 
 impl Rest {
-    /// The rest, from the word on that is too long.
+    /// The rest of a request, beginning with the word that is too long.
     pub fn new(TooLong { len, behind, .. }: TooLong) -> Rest {
         Rest { missing: len + 2, behind, dropped: 0 }
     }
@@ -298,11 +302,13 @@ fn whole_word(unread: &[u8], at: usize, bounds: &Bounds) -> Option<Span> {
     (start + len + 2 <= bounds.request_bytes_max).then(|| Span::new(start, start + len))
 }
 
-/// The length that the word at `at` will have with its `$` line and its CRLF, or 0 if that is not
-/// known yet. The word must not be a [`whole_word`]. `behind` is the number of words after it.
+/// The length that the incomplete word at `at` will have, with its `$` line and its CRLF.
+///
+/// Returns 0 if the length is not known yet. The word must not be a [`whole_word`]. `behind` is the
+/// number of words after it.
 ///
 /// # Errors
-/// The word will never be whole.
+/// The word is malformed or too long, so further bytes cannot complete it.
 #[cold]
 fn awaited_len(
     unread: &[u8],
@@ -343,7 +349,7 @@ fn bulk_line(rest: &[u8], bounds: &Bounds) -> Result<Option<(usize, usize)>, Str
     Ok(Some((len, 1 + line_len)))
 }
 
-/// The content of a length line, without its marker.
+/// The result of parsing a `*` or `$` line, after its marker.
 enum Length {
     Incomplete,
     TooLong,
@@ -454,7 +460,7 @@ pub fn write(out: &mut Output, reply: &Reply, resp3: bool) {
     }
 }
 
-/// The error of a [`Reply::Unserved`].
+/// The error text of a [`Reply::Unserved`].
 pub fn unserved_text(unserved: &Unserved) -> String {
     let code = Reply::code(unserved);
     // Clients compare these texts with Redis's, so add nothing to them.
@@ -464,7 +470,7 @@ pub fn unserved_text(unserved: &Unserved) -> String {
     format!("{code} {unserved}: {}", Reply::consequence(unserved))
 }
 
-/// The error of a [`Reply::Loading`].
+/// The error text of a [`Reply::Loading`].
 pub fn loading_text(reason: &str) -> String {
     format!("LOADING {reason}: the command was not done")
 }

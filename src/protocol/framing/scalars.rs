@@ -1,5 +1,5 @@
-//! The pieces that replies are made of: the headers and strings of RESP, and the escaped and quoted
-//! strings of the line protocol.
+//! Encodes the smallest parts of replies: the headers, doubles and strings of RESP, and the escaped
+//! and quoted strings of the line protocol.
 
 use nodesync_base::values::Score;
 use nodesync_base::values::time_series::Float;
@@ -7,7 +7,7 @@ use nodesync_base::values::time_series::Float;
 use crate::framing::number::{put_decimal, put_len};
 use crate::framing::output::Output;
 
-/// Appends a number with a fraction.
+/// Appends a double: RESP3's double type, or a bulk string in RESP2.
 pub(super) fn put_double(out: &mut Output, number: Score, resp3: bool) {
     // Most scores are short, and need neither an allocation nor the general printer.
     let integer = number.as_integer().map(|integer| (integer, 0));
@@ -26,11 +26,11 @@ pub(super) fn put_double(out: &mut Output, number: Score, resp3: bool) {
     out.extend_from_slice(b"\r\n");
 }
 
-/// Appends the head of a reply that has a length.
+/// Appends a RESP header such as `*3` or `$5`, with its CRLF.
 #[inline]
 pub(super) fn put_header(out: &mut Output, marker: u8, len: usize) {
     let (out, digit) = (out.own(), |number: usize| b'0' + (number % 10) as u8);
-    // Most elements are short. A head of a known length is one store, and no call of `memcpy`.
+    // Most lengths are below 100. A header of constant size is one store, not a call of `memcpy`.
     match len {
         0..10 => out.extend_from_slice(&[marker, digit(len), b'\r', b'\n']),
         10..100 => out.extend_from_slice(&[marker, digit(len / 10), digit(len), b'\r', b'\n']),
@@ -69,7 +69,7 @@ pub(super) fn put_escaped(out: &mut Vec<u8>, bytes: &[u8]) {
     }
 }
 
-/// True if it would be unclear without quotes where `bytes` end.
+/// True if `bytes` need quotes in a list of the line protocol, to show where they end.
 pub(super) fn needs_quotes(bytes: &[u8]) -> bool {
     const SPECIAL: &[u8] = b" \t\r\n\"\\()[]{}=";
     bytes.is_empty() || bytes.iter().any(|byte| SPECIAL.contains(byte))
@@ -108,7 +108,7 @@ mod tests {
     fn a_double_has_the_text_of_its_score_on_each_path() {
         let digits = [0.0, 1.0, -9.0, 10.0, 4_995.0, -100_001.0, 1e15 - 1.0, 1e16, f64::INFINITY];
         let numbers =
-            digits.into_iter().flat_map(|it| [1.0, 3.0, 10.0, 1e4, 1e5].map(|by| it / by));
+            digits.into_iter().flat_map(|number| [1.0, 3.0, 10.0, 1e4, 1e5].map(|by| number / by));
         for score in numbers.filter_map(Score::new) {
             let (text, mut out) = (score.to_string(), Output::default());
             put_double(&mut out, score, false);

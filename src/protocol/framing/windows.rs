@@ -1,7 +1,9 @@
-//! A long reply for the client of another node, written in windows.
+//! A client may read a large value that lives on a node of another Raft group. The client's node
+//! should not have to hold that value.
 //!
-//! The node that has the value writes the client's bytes, with the writer of its own clients. The
-//! client's node only relays them, and so never holds the value.
+//! So the node that has the value encodes the reply in the client's protocol, one *window* of bytes
+//! at a time, with the same writer as for its own clients. The client's node only relays the
+//! windows.
 
 use nodesync_base::codec::byte_form;
 use nodesync_base::codec::resumable::Encoder;
@@ -11,21 +13,21 @@ use crate::framing::Protocol;
 use crate::framing::output::Output;
 use crate::framing::parts::Parts;
 
-/// About the length of a writer's own buffer.
+/// The approximate length of a writer's own buffer.
 const BUFFER_BYTES: usize = 16 << 10;
 
-/// The most bytes of a string that are measured at once. Other calls wait meanwhile.
+/// The most bytes of a string that one call measures. Other calls wait meanwhile.
 const MEASURED_BYTES: usize = 2 << 20;
 
 byte_form!(enum Protocol { 0 Undecided, 1 Line, 2 Resp2, 3 Resp3 });
 
-/// The rest of such a reply.
+/// Encodes a reply in windows, for the client of another node.
 #[derive(Debug)]
 pub struct WindowWriter {
     /// The reply, until its first byte is written.
     unwritten: Option<Reply>,
     shape: ReplyShape,
-    /// The encoder that measures a string for its head, and the bytes so far.
+    /// While a string's length is measured for its header: the encoder, and the bytes so far.
     measuring: Option<(Encoder, usize)>,
     parts: Parts,
     output: Output,
@@ -38,8 +40,9 @@ impl WindowWriter {
         WindowWriter { unwritten: Some(reply), shape, measuring: None, parts, output }
     }
 
-    /// The next `len` bytes for a client of this protocol, or all that are left. The windows are
-    /// empty while the length of the reply is measured.
+    /// Returns the next `len` bytes of the reply in `protocol`, or all that are left.
+    ///
+    /// The window is empty while the length of a string is still being measured.
     pub fn next_window(&mut self, len: usize, protocol: Protocol) -> Vec<u8> {
         if let Some(Reply::Streamed(string)) = &self.unwritten
             && !string.is_measured()
@@ -68,7 +71,7 @@ impl WindowWriter {
         window
     }
 
-    /// True once the windows have had all bytes.
+    /// True once all bytes of the reply were returned.
     pub fn is_complete(&self) -> bool {
         self.unwritten.is_none() && self.parts.is_empty() && self.output.is_empty()
     }

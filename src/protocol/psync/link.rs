@@ -1,4 +1,8 @@
-//! The connection to a source: the handshake, the full copy, and acknowledgements.
+//! A replica's connection to its *source*, the Redis or Valkey master that it replicates.
+//!
+//! [`Link`] logs in, sends PSYNC, and reads the RDB file of a full resynchronization (the *full
+//! copy*). It then hands out the raw bytes of the command stream, and sends `REPLCONF ACK`. All
+//! calls block, on any `Read + Write`.
 
 use std::io::{self, BufRead, ErrorKind, Read, Write};
 use std::time::Duration;
@@ -6,12 +10,12 @@ use std::time::Duration;
 use super::Error;
 use super::stream::{Malformed, READ_BYTES, number};
 
-/// A source that is silent for this long is taken for gone: a live one sends something every 10
-/// seconds. This is Redis's `repl-timeout`.
+/// The silence after which a source counts as gone (Redis: `repl-timeout`). A live source sends
+/// something every 10 seconds.
 pub const SILENCE_MAX: Duration = Duration::from_secs(60);
 
-/// An error reply without the arguments that it quotes for an unknown command. They may be data or
-/// a password.
+/// Strips the quoted arguments from an "unknown command" error, because they may be data or a
+/// password.
 pub fn without_arguments(error: &str) -> &str {
     error.split_once(", with args").map_or(error, |(head, _)| head)
 }
@@ -22,15 +26,18 @@ const ID_LEN: usize = 40;
 /// The longest reply of the handshake.
 const LINE_BYTES_MAX: usize = 4096;
 
-/// The most values in a reply to HELLO or CLUSTER NODES, and the longest string among them.
+/// The most values in a reply to HELLO or CLUSTER NODES.
 const REPLY_VALUES_MAX: usize = 1024;
+/// The longest string in such a reply.
 const STRING_BYTES_MAX: u64 = 1 << 20;
 
-/// Valkey sends a diskless copy in the format of its replica's version, and by default in one that
-/// cannot hold the TTLs of fields. `rdb` reads the format of this version.
+/// The version that this replica claims to Valkey. Its RDB format is one that `rdb` reads.
+///
+/// Valkey sends a diskless copy in the format of its replica's version. The default format cannot
+/// hold the TTLs of fields.
 const VALKEY_VERSION: &str = "9.1.0";
 
-/// How a replica introduces itself. It has no `Debug`, because of the password.
+/// A replica's credentials at its source. The type has no `Debug`, because of the password.
 #[derive(Clone, Default)]
 pub struct Login {
     /// Redis's `masteruser`; `None` for the user `default`.
@@ -39,7 +46,7 @@ pub struct Login {
     pub password: Option<String>,
 }
 
-/// A place in the history of a source.
+/// A position in a source's replication stream.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Position {
     /// The replication id, which names the history: 40 hexadecimal digits.
@@ -53,8 +60,8 @@ pub struct Position {
 pub enum Resync {
     /// A [full copy](Link::full_copy) follows, and then the stream from this position on.
     Full(Position),
-    /// The stream goes on from the offset that was asked for. The id is a new one if the source
-    /// was promoted or restarted meanwhile.
+    /// The stream continues at the requested offset. The replication id is new if the source was
+    /// promoted or restarted meanwhile.
     Partial(Position),
 }
 
@@ -114,8 +121,8 @@ impl<S: Read + Write> Link<S> {
     }
 
     fn psync(&mut self, from: Option<&Position>) -> Result<Resync, Error> {
-        // Sentinel reconfigures and promotes the replicas that the source lists, but it never
-        // connects to port 0 (`sentinelReconnectInstance`).
+        // Announce port 0. Sentinel reconfigures and promotes the replicas that the source lists,
+        // but never connects to port 0 (`sentinelReconnectInstance`).
         self.call("REPLCONF", &["listening-port", "0"])?;
         self.call("REPLCONF", &["capa", "eof", "capa", "psync2"])?;
         match self.call("REPLCONF", &["version", VALKEY_VERSION]) {
@@ -138,8 +145,10 @@ impl<S: Read + Write> Link<S> {
         Ok(resync.ok_or(Malformed("an unknown reply to PSYNC"))?)
     }
 
-    /// The RDB file that follows [`Resync::Full`]. Read it to its end, then
-    /// [acknowledge](Link::acknowledge): after a diskless copy the stream waits for that.
+    /// A reader for the RDB file that follows [`Resync::Full`].
+    ///
+    /// Read it to its end, then [acknowledge](Link::acknowledge): after a diskless copy, the source
+    /// starts the stream only then.
     pub fn full_copy(&mut self) -> Result<FullCopy<'_, S>, Error> {
         let line = self.reply("PSYNC")?;
         let end = match (line.strip_prefix(b"$EOF:"), line.strip_prefix(b"$")) {
@@ -162,8 +171,10 @@ impl<S: Read + Write> Link<S> {
         Ok(&self.buffer[start..self.end])
     }
 
-    /// Tells the source that the stream is applied up to `offset`. Its WAIT counts this, and it
-    /// drops a replica that is silent for `repl-timeout`: call it about once a second.
+    /// Tells the source that the stream is applied up to `offset`. Call it about once a second.
+    ///
+    /// The source's WAIT counts these acknowledgements, and the source drops a replica that is
+    /// silent for `repl-timeout`.
     pub fn acknowledge(&mut self, offset: u64) -> io::Result<()> {
         // FAILOVER hands over to the first replica that has acknowledged exactly the source's
         // offset (`updateFailoverStatus`), so always be one byte off. WAIT still counts this
@@ -219,7 +230,8 @@ impl<S: Read + Write> Link<S> {
         Err(Malformed("a reply without an end").into())
     }
 
-    /// The next line that is not empty: a source sends line feeds while it prepares a copy.
+    /// Reads the next line that is not empty. A source sends bare line feeds while it prepares a
+    /// copy.
     fn reply(&mut self, command: &'static str) -> Result<Vec<u8>, Error> {
         loop {
             let unread = &self.buffer[self.start..self.end];
@@ -242,7 +254,7 @@ impl<S: Read + Write> Link<S> {
         }
     }
 
-    /// Reads once. The buffer must hold only a few bytes.
+    /// Reads once from the socket. The buffer must be nearly empty.
     fn fill(&mut self) -> io::Result<()> {
         self.buffer.copy_within(self.start..self.end, 0);
         (self.start, self.end) = (0, self.end - self.start);
@@ -283,16 +295,17 @@ fn position(id: &str, offset: Option<u64>) -> Option<Position> {
 enum End {
     /// After this many further bytes.
     After(u64),
-    /// Before these random bytes: a diskless copy does not know its length.
+    /// Before this random mark. A diskless copy does not know its length in advance.
     Mark([u8; ID_LEN]),
 }
 
-/// The bytes of an RDB file in a [`Link`]. They end where the file ends; a connection that closes
-/// earlier is an error.
+/// Reads the RDB file of a full copy from a [`Link`], and stops at the end of the file.
+///
+/// A connection that closes earlier is an error.
 pub struct FullCopy<'a, S> {
     link: &'a mut Link<S>,
     end: End,
-    /// The number of bytes at the front of the link's buffer that are known to be the file's.
+    /// The number of bytes at the front of the link's buffer that surely belong to the file.
     ready: usize,
 }
 

@@ -1,5 +1,7 @@
-//! Redis's replication: the side of a replica, over any `Read + Write`, and the requests of a
-//! node's own replicas.
+//! Redis's replication protocol (PSYNC), by which data moves between NodeSync and Redis or Valkey.
+//!
+//! Most of this module is the replica's side, over any `Read + Write`. It calls the master the
+//! *source*. `requests` is the other direction: it parses what a Redis replica sends to a node.
 //!
 //! ```text
 //! replica                                   source (Redis or Valkey)

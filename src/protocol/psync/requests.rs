@@ -1,4 +1,8 @@
-//! The requests of a Redis or Valkey that is a replica of this node.
+//! A Redis, a Valkey or `redis-cli` can be a replica of a node. This file parses their REPLCONF,
+//! PSYNC and SYNC requests.
+//!
+//! A replica does not say which RDB format it reads. So the format is inferred from its REPLCONF
+//! options.
 
 use nodesync_commands::rdb::Format;
 use nodesync_commands::table::{Args, Reply, excerpt, parse_u64};
@@ -8,7 +12,7 @@ use super::link::Position;
 /// Valkey has expiries of fields from this major version on.
 const VALKEY_FIELD_EXPIRIES: u64 = 9;
 
-/// What a connection has said by REPLCONF.
+/// The options that a connection has set with REPLCONF.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct ReplicationOptions {
     /// `rdb-only 1`: the client expects no commands after the file.
@@ -21,22 +25,24 @@ pub struct ReplicationOptions {
     pub knows_shards: bool,
     port: u16,
     is_valkey: bool,
-    /// The newest format that its options prove it to read.
+    /// The newest RDB format that the options prove the replica to read.
     format: Option<Format>,
 }
 
 /// A replica's PSYNC.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Psync {
-    /// The end of the stream that it has, if it has one.
+    /// The position up to which the replica has the stream. `None` if it has none.
     pub from: Option<Position>,
-    /// The port on which it listens, or 0.
+    /// The port on which the replica listens, or 0.
     pub port: u16,
-    /// The format that it surely reads. It also has the commands for all data of that format.
+    /// An RDB format that the replica surely reads. The replica also has the commands for all data
+    /// of that format.
     pub format: Format,
-    /// True if it has named its version, which only Valkey does.
+    /// True if the replica has named its version, which only Valkey does.
     pub is_valkey: bool,
-    /// Set if a tool has sent SYNC instead: it gets no replication id, and acknowledges nothing.
+    /// Set if a tool has sent SYNC instead. A tool gets no replication id, and acknowledges
+    /// nothing.
     pub tool: Option<SyncFile>,
 }
 
@@ -52,7 +58,7 @@ pub enum SyncFile {
 }
 
 impl ReplicationOptions {
-    /// Takes the option at `at` of a REPLCONF, with the value after it.
+    /// Applies the REPLCONF option at word `at`, whose value is the next word.
     pub fn set(&mut self, args: Args<'_>, at: usize) -> Result<(), Reply> {
         let value = args.at(at + 1);
         match &args.at(at).to_ascii_lowercase()[..] {
@@ -60,9 +66,9 @@ impl ReplicationOptions {
             b"rdb-filter-only" if args.is(at + 1, "functions") => self.wants_functions_only = true,
             b"rdb-filter-only" if value.is_empty() => self.wants_no_data = true,
             b"listening-port" => {
-                self.port = parse_u64(value).and_then(|it| it.try_into().ok()).unwrap_or(0);
+                self.port = parse_u64(value).and_then(|port| port.try_into().ok()).unwrap_or(0);
             }
-            // Redis names no version, but has had this capability since 8.0 (`syncWithMaster`).
+            // Redis names no version, but sends this capability from 8.0 on (`syncWithMaster`).
             b"capa" if args.is(at + 1, "rdb-channel-repl") => self.format = Some(Format::Redis74),
             // Only Valkey sends this.
             b"version" => {
@@ -88,14 +94,15 @@ impl ReplicationOptions {
         Psync { from, port, format: self.format.unwrap_or(Format::Redis70), is_valkey, tool: None }
     }
 
-    /// The request SYNC of a tool with these options. `None` for a server, which names its port.
+    /// The SYNC request of a tool with these options. `None` if the client has named a port, and so
+    /// is a server.
     pub fn sync(self) -> Option<Psync> {
         let file = match self {
             ReplicationOptions { wants_no_data: true, .. } => SyncFile::Empty,
             ReplicationOptions { knows_shards: true, .. } => SyncFile::Shard,
             _ => SyncFile::All,
         };
-        // A tool only shows the commands, so it can take those of the newest servers.
+        // A tool only prints the commands, so it can take those of the newest servers.
         let (format, is_valkey) = (Format::Valkey9, true);
         (self.port == 0).then_some(Psync {
             from: None,

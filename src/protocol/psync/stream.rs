@@ -1,5 +1,8 @@
-//! The commands of a replication stream or an AOF file: arrays of bulk strings, in which SELECT
-//! names the database of the next commands, and MULTI and EXEC enclose those that are atomic.
+//! Parses a Redis replication stream or an AOF file into commands, and tracks the offset from which
+//! a replica can resume.
+//!
+//! Both are sequences of RESP arrays. SELECT names the database of the next commands, and MULTI and
+//! EXEC enclose atomic commands. A [`Unit`] is one command or one whole transaction.
 //!
 //! A [`CommandStream`] gets bytes in pieces of any size, and looks at each byte once. It reserves
 //! no memory for an announced length.
@@ -16,7 +19,8 @@ const LINE_BYTES_MAX: usize = 1024;
 /// The most bytes of one read.
 pub(super) const READ_BYTES: usize = 64 << 10;
 
-/// The names by which a source with search sends changes of indexes, each with that for clients.
+/// The internal commands by which a source replicates changes of search indexes, each with its
+/// public name.
 const SEARCH_NAMES: [(&str, &str); 6] = [
     ("ft._createifnx", "FT.CREATE"),
     ("ft._alterifnx", "FT.ALTER"),
@@ -36,17 +40,20 @@ pub struct Malformed(pub &'static str);
 pub struct Command {
     /// The database that was selected.
     pub database: u32,
-    /// Its name and its arguments. Never empty.
+    /// The command's name and arguments. Never empty.
     pub words: Vec<Vec<u8>>,
-    /// The producer and the message that XADD has named by IDMP, or the producer of IDMPAUTO. They
-    /// are not among the words: only a source may combine them with an explicit id.
+    /// The producer and message ids of XADD's IDMP, or the producer id of IDMPAUTO.
+    ///
+    /// They are removed from `words`, because only a source may combine them with an explicit entry
+    /// id.
     pub idmp: Option<(Vec<u8>, Option<Vec<u8>>)>,
     /// True for a RESTORE by which another master of a Redis Cluster has handed a key over.
     pub is_migration: bool,
 }
 
 impl Command {
-    /// A command as a client may send it. Redis accepts a few further forms from its master.
+    /// Rewrites a replicated command to a form that clients may send. Redis accepts a few more
+    /// forms from its master.
     pub fn new(database: u32, words: Vec<Vec<u8>>) -> Command {
         let mut command = Command { database, words, idmp: None, is_migration: false };
         if command.is(0, "restore-asking") {
@@ -59,9 +66,9 @@ impl Command {
         command
     }
 
-    /// Replaces an internal command of search by the one for clients.
+    /// Replaces an internal search command with its public equivalent.
     fn rename_search_command(&mut self) {
-        // Redis 8 puts an underscore before each of them.
+        // Redis 8 puts an underscore before the names of these commands.
         if let Some(name) = self.words.first_mut()
             && name.get(..4).is_some_and(|prefix| prefix.eq_ignore_ascii_case(b"_ft."))
         {
@@ -76,8 +83,10 @@ impl Command {
         }
     }
 
-    /// Removes IDMP and LIMIT. The source has replaced `~` by `=` with the exact threshold, so it
-    /// has taken LIMIT into account already.
+    /// Removes the options IDMP and LIMIT from XADD and XTRIM.
+    ///
+    /// LIMIT has had its effect already: the source has replaced `~` with `=` and the exact
+    /// threshold.
     fn remove_stream_options(&mut self) {
         let mut index = 2;
         loop {
@@ -107,19 +116,20 @@ impl Command {
     }
 }
 
-/// The least part of a stream after which a replica may stop: one command, or one transaction.
+/// The smallest part of a stream after which a replica may stop: one command, or one transaction.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Unit {
-    /// Without SELECT, MULTI, EXEC, PING and REPLCONF, so there may be none. Several are atomic.
+    /// The commands, to be applied atomically. SELECT, MULTI, EXEC, PING and REPLCONF are left out,
+    /// so the list may be empty.
     pub commands: Vec<Command>,
     /// True if the source asks for an acknowledgement (`REPLCONF GETACK`): a client is in WAIT.
     pub wants_ack: bool,
 }
 
-/// Returns the original name of the command that `rename-command` has given this new one.
+/// Maps a new name of `rename-command` to the command's original name.
 type OriginalName = fn(&[u8]) -> Option<&'static str>;
 
-/// Turns bytes into [`Unit`]s. It is of no use after an error.
+/// Parses bytes into [`Unit`]s. Do not use a stream after an error.
 #[derive(Debug)]
 pub struct CommandStream {
     /// The bytes from `start` on are not parsed yet.
@@ -128,7 +138,7 @@ pub struct CommandStream {
     /// The offset and the selected database after the last whole unit.
     offset: u64,
     database: u32,
-    /// The same after the last parsed byte.
+    /// The offset and the selected database after the last parsed byte.
     parsed: u64,
     selected: u32,
     /// The words of the current command, and the number that it lacks.
@@ -163,7 +173,7 @@ impl CommandStream {
         }
     }
 
-    /// The same stream from a Redis with renamed commands. Its units have the original names.
+    /// Makes the stream translate the names of a Redis with `rename-command` to the original names.
     pub fn with_renames(self, original_name: OriginalName) -> CommandStream {
         CommandStream { original_name, ..self }
     }
@@ -186,7 +196,7 @@ impl CommandStream {
 
     /// Adds the next bytes.
     pub fn push(&mut self, bytes: &[u8]) {
-        // Each byte that is moved here is paid for by one that was parsed.
+        // Compact only once half of the buffer is parsed, so that the copying stays linear.
         if self.start * 2 >= self.buffer.len() {
             self.buffer.drain(..mem::take(&mut self.start));
             self.buffer.shrink_to(4 * READ_BYTES.max(self.buffer.len()));
@@ -200,7 +210,8 @@ impl CommandStream {
     /// [`ErrorKind::InvalidData`] for [`Malformed`] bytes, and the errors of `input`.
     pub fn read_unit(&mut self, input: &mut impl Read) -> io::Result<Option<Unit>> {
         loop {
-            let unit = self.next_unit().map_err(|it| io::Error::new(ErrorKind::InvalidData, it))?;
+            let unit =
+                self.next_unit().map_err(|error| io::Error::new(ErrorKind::InvalidData, error))?;
             if unit.is_some() {
                 return Ok(unit);
             }
@@ -215,8 +226,8 @@ impl CommandStream {
     /// The next unit; `None` if its last byte has not come yet.
     pub fn next_unit(&mut self) -> Result<Option<Unit>, Malformed> {
         while let Some(mut words) = self.next_words()? {
-            // Redis passes a renamed command on by its new name, but writes those that it makes
-            // itself, such as the DEL of an expired key, by their original names.
+            // Redis propagates a renamed command by its new name. Commands that Redis generates
+            // itself, such as the DEL of an expired key, have their original names.
             if let Some(called) = words.first_mut()
                 && let Some(name) = (self.original_name)(called)
             {

@@ -1,5 +1,8 @@
-//! The users of the cluster as the sessions of one node see them, and the node's list of refused
-//! requests (ACL LOG).
+//! The access control that all connections of a node share: the cluster's ACL users, the renamed
+//! commands, the audit log, and ACL LOG.
+//!
+//! ACL LOG lists this node's latest denied requests. As in Redis, equal denials within a minute
+//! share one entry.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -13,41 +16,42 @@ use parking_lot::Mutex;
 use crate::server::audit::{AuditLog, AuditedClient};
 use crate::server::renames::Renames;
 
-/// The most refusals that a node remembers (Redis: acllog-max-len).
+/// The most entries of ACL LOG (Redis: acllog-max-len).
 const REFUSALS_MAX: usize = 128;
 
-/// Their memory, which no limit counts. Each text is cut, and the longest is the client's name.
+/// The most memory of ACL LOG, which no limit counts. Each text is cut; the longest is the client's
+/// name.
 const REFUSALS_BYTES_MAX: usize = 512 << 10;
 
-/// An equal refusal within this time is counted in the same entry.
+/// An equal denial within this time counts in the same entry.
 const SAME_MILLIS: u64 = 60_000;
 
-/// The users, and the refused requests. All sessions of a node share them.
+/// The ACL users and ACL LOG. All connections of a node share them.
 #[derive(Clone, Debug, Default)]
 pub struct Access {
     /// The users as of the last applied entry.
     pub users: SharedUsers,
-    /// The definitions of indexes, whose prefixes decide who may change them.
+    /// The definitions of search indexes. An index's key prefixes decide who may change it.
     pub catalog: Arc<Replicated<Catalog>>,
-    /// True if the node's settings declare users. These may forbid even the health checks that
-    /// other nodes serve before they know their users.
+    /// True if the node's settings declare users. Such users may forbid even health checks, which a
+    /// node otherwise serves before it knows its users.
     pub has_declared_users: bool,
     /// The commands of `--rename-command`.
     pub renames: Renames,
-    /// Set with `--audit-log`.
+    /// The audit log, if the node runs with `--audit-log`.
     pub audit: Option<Arc<AuditLog>>,
     refusals: Arc<Mutex<Refusals>>,
 }
 
 #[derive(Debug, Default)]
 struct Refusals {
-    /// The latest first.
+    /// The entries, the latest first.
     list: VecDeque<Entry>,
     next_id: i64,
     counts: [u64; 6],
 }
 
-/// The reason for a refusal, in the order of the checks.
+/// The reason for a denial, in the order of the checks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Reason {
     /// A wrong password, or no such user.
@@ -64,30 +68,30 @@ pub enum Reason {
     Certificate,
 }
 
-/// One refusal.
+/// One denied request.
 #[derive(Clone, Debug)]
 pub struct Refusal {
     /// The check that has failed.
     pub reason: Reason,
-    /// `toplevel`, `multi` for a command of a transaction, or `lua` for one of a script.
+    /// `toplevel`, `multi` inside a transaction, or `lua` inside a script.
     pub context: &'static str,
     /// The command, key or channel.
     pub object: String,
     /// The name of the refused user.
     pub user: String,
-    /// The client as CLIENT LIST begins to describe it.
+    /// The client's id and name, in the format of CLIENT LIST.
     pub client: String,
     /// The time of the request.
     pub at: UnixTime,
 }
 
-/// An entry of ACL LOG: equal refusals within a short time.
+/// An entry of ACL LOG: equal denials within a short time.
 #[derive(Debug)]
 struct Entry {
     id: i64,
     count: i64,
     since: UnixTime,
-    /// The latest of the equal refusals.
+    /// The latest of the equal denials.
     refusal: Refusal,
 }
 
@@ -113,29 +117,29 @@ impl Entry {
 }
 
 impl Reason {
-    /// In Redis's words.
+    /// The `reason` field of ACL LOG.
     pub(crate) fn as_str(self) -> &'static str {
         ["auth", "database", "command", "key", "channel", "tls-cert"][self as usize]
     }
 }
 
 impl Access {
-    /// Access for the users and the indexes in the store.
+    /// Access control over the store's users and search indexes.
     pub fn new(users: SharedUsers, catalog: Arc<Replicated<Catalog>>) -> Access {
         Access { users, catalog, ..Access::default() }
     }
 
-    /// The client at an address, if the node has an audit log.
+    /// A client's identity for the audit log. `None` if the node has no such log.
     pub fn audited(&self, address: impl FnOnce() -> String) -> Option<Arc<AuditedClient>> {
         Some(Arc::new(AuditedClient { log: self.audit.clone()?, address: address() }))
     }
 
-    /// The number of refusals for this reason since the process started.
+    /// The number of denials for this reason since the process started.
     pub fn refused(&self, reason: Reason) -> u64 {
         self.refusals.lock().counts[reason as usize]
     }
 
-    /// Records a refusal.
+    /// Records a denial in ACL LOG.
     pub(crate) fn note(&self, refusal: Refusal) {
         let mut refusals = self.refusals.lock();
         let Refusals { list, next_id, counts } = &mut *refusals;
@@ -155,9 +159,11 @@ impl Access {
         list.truncate(REFUSALS_MAX);
     }
 
-    /// ACL LOG: the latest refusals, as of `now`.
+    /// The reply to ACL LOG: the latest `count` entries, with their ages at `now`.
     pub(crate) fn log(&self, count: usize, now: UnixTime) -> Reply {
-        Reply::Array(self.refusals.lock().list.iter().take(count).map(|it| it.reply(now)).collect())
+        Reply::Array(
+            self.refusals.lock().list.iter().take(count).map(|entry| entry.reply(now)).collect(),
+        )
     }
 
     /// ACL LOG RESET.

@@ -1,9 +1,10 @@
-//! The events of `--audit-log` as lines of JSON, and the limit on their rate.
+//! `--audit-log` records logins, denials and administrative commands as lines of JSON. A flood of
+//! events must neither fill the memory nor hide the important ones, so their rate is limited.
 //!
-//! Each kind of event has one quota for failures and one for all other results. So failed logins
-//! cannot displace a flush, and neither can flushes that are refused. Events beyond a quota are
-//! counted. Only the thread that writes the lines renews the quotas, so they also bound the memory
-//! while its disk hangs.
+//! Each kind of event has two quotas per period: one for failures, one for all other results. So
+//! neither failed logins nor refused flushes can displace a successful flush. Events beyond a quota
+//! are only counted. Only the thread that writes the file renews the quotas, so they also bound the
+//! memory while the disk hangs.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -16,16 +17,16 @@ use nodesync_commands::table::Reply;
 use parking_lot::Mutex;
 use serde_json::Value;
 
-/// The most lines in one period for the failures of one kind, …
+/// The most lines per period for the failed events of one kind.
 const FAILURES_MAX: usize = 100;
 
-/// … and for its other events.
+/// The most lines per period for the other events of one kind.
 const CHANGES_MAX: usize = 1000;
 
-/// The most sources whose events beyond one quota are counted apart.
+/// The most sources (user, host and result) whose suppressed events are counted separately.
 const SOURCES_MAX: usize = 32;
 
-/// From this many events of one script on, like ones are only counted.
+/// From this many events of one script on, a repeated command and result is only counted.
 const SCRIPT_EVENTS_MAX: usize = 32;
 
 /// The kinds of events.
@@ -56,24 +57,24 @@ impl AuditKind {
 /// A connection whose events are recorded.
 #[derive(Debug)]
 pub struct AuditedClient {
-    /// The log that gets them.
+    /// The log that receives the client's events.
     pub log: Arc<AuditLog>,
-    /// Its address, as in CLIENT LIST. Empty if it is not known.
+    /// The client's address, as in CLIENT LIST. Empty if it is not known.
     pub address: String,
 }
 
 /// An event that is not recorded yet.
 #[derive(Debug)]
 pub struct AuditEvent {
-    /// Its cause.
+    /// The connection that has caused the event.
     pub client: Arc<AuditedClient>,
     /// The client's name; may be empty.
     pub client_name: String,
-    /// Empty if it is not known.
+    /// The ACL user's name. Empty if it is not known.
     pub user: String,
     /// The time of the request.
     pub at: UnixTime,
-    /// Its kind.
+    /// The kind of the event.
     pub kind: AuditKind,
     /// As in ACL LOG; `tls` or `peer` for a handshake; `start` for an event of the node itself.
     pub context: &'static str,
@@ -81,7 +82,8 @@ pub struct AuditEvent {
     pub command: &'static str,
     /// The arguments without secrets, or the object of a denial.
     pub args: Vec<String>,
-    /// `OK`, or the code of an error. Its text might quote a secret.
+    /// `OK`, or the code of an error. The error's text is left out, because it might quote a
+    /// secret.
     pub result: Cow<'static, str>,
     /// The number of events that this one stands for.
     pub count: u64,
@@ -91,7 +93,7 @@ impl AuditEvent {
     /// The result of a command that is done.
     pub const OK: &str = "OK";
 
-    /// The result of a command that may be done.
+    /// The result of a command that may or may not be done.
     pub const UNKNOWN: &str = "UNKNOWN";
 
     /// An event that has no user, no command and no result yet.
@@ -115,22 +117,23 @@ impl AuditEvent {
         }
     }
 
-    /// Takes the result from the reply to its command, or from that to a failed EXEC.
+    /// Sets the result from the reply to the event's command, or to its failed EXEC.
     pub fn answered(self, reply: &Reply) -> AuditEvent {
         let plain = if matches!(reply, Reply::NullArray) { "EXECABORT" } else { AuditEvent::OK };
         AuditEvent { result: reply.error_code().unwrap_or(plain.into()), ..self }
     }
 
-    /// Adds it to the events of a script, which may call commands in a loop.
+    /// Adds the event to those of a script. A script may loop, so repeated events are merged.
     pub fn gather(self, events: &mut Vec<AuditEvent>) {
-        let is_like = |it: &AuditEvent| it.command == self.command && it.result == self.result;
+        let is_like =
+            |event: &AuditEvent| event.command == self.command && event.result == self.result;
         match events.iter().rposition(is_like).filter(|_| events.len() >= SCRIPT_EVENTS_MAX) {
             Some(at) => events[at].count += 1,
             None => events.push(self),
         }
     }
 
-    /// About its memory.
+    /// The approximate memory of the event.
     pub fn own_bytes(&self) -> usize {
         let texts = self.args.iter().chain([&self.user, &self.client_name]);
         size_of::<Self>() + texts.map(|text| size_of::<String>() + text.len()).sum::<usize>()
@@ -144,7 +147,8 @@ impl AuditEvent {
         self.record();
     }
 
-    /// Gives it to the log. Never waits for the disk.
+    /// Adds the event to the audit log, or counts it if its quota is used up. Never waits for the
+    /// disk.
     pub fn record(self) {
         let AuditedClient { log, address } = &*self.client;
         let has_failed = ![AuditEvent::OK, AuditEvent::UNKNOWN].contains(&&*self.result);
@@ -168,7 +172,7 @@ impl AuditEvent {
     }
 }
 
-/// The lines that wait for their file.
+/// The audit log's quotas, and the lines that are not yet written to its file.
 #[derive(Debug)]
 pub struct AuditLog {
     node: NodeId,
@@ -178,20 +182,20 @@ pub struct AuditLog {
 #[derive(Debug, Default)]
 struct LogState {
     lines: String,
-    /// By kind, and by whether the events have failed.
+    /// The quotas by kind of event, and by whether the events have failed.
     quotas: BTreeMap<(AuditKind, bool), Quota>,
 }
 
 #[derive(Debug, Default)]
 struct Quota {
     used: usize,
-    /// The number of further events by user, host and result.
+    /// The number of events beyond the quota, by user, host and result.
     suppressed: BTreeMap<[String; 3], u64>,
 }
 
 impl Quota {
     fn suppress(&mut self, event: &AuditEvent) {
-        // Each connection of a flood has another port.
+        // Drop the port: each connection of a flood has a different one.
         let host = event.client.address.rsplit_once(':').map_or("", |(host, _)| host);
         let mut source = [&*event.user, host, &*event.result].map(String::from);
         if self.suppressed.len() >= SOURCES_MAX && !self.suppressed.contains_key(&source) {
@@ -235,7 +239,8 @@ impl AuditLog {
         for (name, value) in fields {
             // Writing into a string cannot fail.
             let _ = write!(line, r#","{name}":"#);
-            // JSON allows characters that steer a terminal, reverse a text or begin a line.
+            // Escape all but printable ASCII. JSON allows characters that control a terminal,
+            // reverse the text direction or begin a line.
             for unit in value.to_string().encode_utf16() {
                 match u8::try_from(unit) {
                     Ok(byte @ b' '..=b'~') => line.push(byte.into()),

@@ -1,22 +1,25 @@
-//! The setting `notify-keyspace-events`: the changes of keys that a node publishes on channels.
+//! Parses and prints `notify-keyspace-events`, which selects the keyspace notifications that a node
+//! publishes. Each of Redis's letters is one bit of an [`EventClasses`].
 
 use std::fmt;
 
-/// Redis's letters. Each one is a bit, and groups exchange these bits.
+/// Redis's letters, in the order of their bits. Raft groups exchange these bits, so the order is
+/// fixed.
 const LETTERS: &[u8] = b"g$lshzxetdnKEmocSTIVa";
 
-/// The same in the order in which Redis prints them.
+/// The letters in the order in which Redis prints them.
 const PRINTED: &[u8] = b"g$lshzxetdanocKEmSTIV";
 
-/// The first ten letters, which `A` stands for. So it does for `a`, but there are no arrays.
+/// The bits of `A`: the first ten letters. In Redis `A` also includes `a`, but NodeSync has no
+/// arrays.
 const ALL: u32 = (1 << 10) - 1;
 
-/// A set of event classes, and of the channels for them (the capitals).
+/// A set of event classes, and of the channel types that carry them (the capital letters).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct EventClasses(u32);
 
 impl EventClasses {
-    /// The classes that these letters name; `None` if one of them is no class.
+    /// Parses the letters of the setting. `None` if a letter is unknown.
     pub fn parse(letters: &str) -> Option<EventClasses> {
         let bit = |letter| match letter {
             b'A' => Some(ALL),
@@ -26,18 +29,18 @@ impl EventClasses {
         Some(EventClasses(bits))
     }
 
-    /// True if the class with this letter is among them.
+    /// True if the set has the class with this letter.
     pub fn has(self, letter: u8) -> bool {
         LETTERS.iter().position(|known| *known == letter).is_some_and(|at| self.0 >> at & 1 == 1)
     }
 
-    /// True if any channel for the fields of hashes is on.
+    /// True if any channel type for hash fields is on.
     pub fn has_subkeys(self) -> bool {
         // S, T, I and V.
         self.0 >> 16 & 0b1111 != 0
     }
 
-    /// True if it asks for events that a node of feature level 8 may not know.
+    /// True if the set has events that a node of feature level 8 may not know.
     pub fn needs_newer_level(self) -> bool {
         self.has_subkeys() || self.has(b'o') || self.has(b'c')
     }
@@ -47,13 +50,13 @@ impl EventClasses {
         self.0
     }
 
-    /// The classes of [`EventClasses::bits`].
+    /// The inverse of [`EventClasses::bits`].
     pub fn from_bits(bits: u32) -> EventClasses {
         EventClasses(bits)
     }
 }
 
-/// As CONFIG GET returns them.
+/// Prints the letters as CONFIG GET returns them.
 impl fmt::Display for EventClasses {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let has_all = self.0 & ALL == ALL;

@@ -1,16 +1,18 @@
-//! The order in which the members of a group admit their longest requests.
+//! Keeps the members of a Raft group from all accepting very long requests at once.
 //!
-//! Each member holds a copy of each write, whichever node has received it. So only the member that
-//! has the turn exceeds its part of the memory for requests. The order is that of Lamport's bakery:
-//! a member draws a ticket above all that it sees in heartbeats, and the lowest ticket goes first.
-//! Late heartbeats can give two members the turn. That costs memory, and changes no result.
+//! Every member holds a copy of every write, whichever node has received it. So each member gets an
+//! equal part of the memory for requests, and only the member that has the *turn* may exceed its
+//! part. The turn passes as in Lamport's bakery algorithm: a member draws a ticket above all
+//! tickets that it sees in heartbeats, and the lowest ticket goes first. Late heartbeats can give
+//! two members the turn. That costs memory, but changes no result.
 
 use nodesync_base::types::NodeId;
 
 /// After this many heartbeats, a node knows the tickets that peers drew before they saw its own.
 const ANNOUNCE_HEARTBEATS: u32 = 3;
 
-/// A node that is behind keeps a ticket this long at most: half of the default request time-out.
+/// The most heartbeats for which a lagging node keeps its ticket: half the default request
+/// time-out.
 const DELAY_HEARTBEATS_MAX: u32 = 100;
 
 /// One node's view of the turn.
@@ -20,7 +22,7 @@ pub(super) struct GroupTurn {
     pub live_peers: usize,
     heartbeats: u32,
     is_held: bool,
-    /// While a peer waits: the number of the request after which this node passes the turn on.
+    /// Set while a peer waits: this node passes the turn on after the request with this number.
     last_request: Option<u64>,
 }
 
@@ -30,7 +32,10 @@ impl GroupTurn {
         self.live_peers == 0 || self.is_held && self.last_request.is_none_or(|last| request <= last)
     }
 
-    /// Runs at each heartbeat. `oldest` is the first request of this node that needs the turn.
+    /// Draws, keeps or returns this node's ticket. Call it at each heartbeat.
+    ///
+    /// `oldest` is this node's first request that needs the turn. `is_behind` means that this node
+    /// lags with its snapshots.
     pub fn update(
         &mut self,
         id: NodeId,
@@ -39,8 +44,10 @@ impl GroupTurn {
         is_behind: bool,
     ) {
         let highest = peers.iter().filter_map(|(ticket, _)| *ticket).max();
-        let is_done = oldest.is_none_or(|it| self.last_request.is_some_and(|last| it > last));
-        // The long writes of peers would grow the log that this node has yet to free.
+        let is_done =
+            oldest.is_none_or(|oldest| self.last_request.is_some_and(|last| oldest > last));
+        // A lagging node holds the turn: long writes of peers would grow the log that it has yet to
+        // compact.
         let delays_peers = is_behind && highest.is_some() && self.heartbeats < DELAY_HEARTBEATS_MAX;
         // A node keeps a turn that no peer wants, so its next request need not wait for heartbeats.
         if is_done && highest.is_some() && !delays_peers {
@@ -77,6 +84,9 @@ mod tests {
             served[at] += u64::from(turns[at].admits(served[at]) && rng.chance(1, 3));
             assert!(turns.iter().filter(|turn| turn.is_held).count() <= 1, "{turns:?}");
         }
-        assert!(served.iter().all(|it| *it > 30 && it.abs_diff(served[0]) <= 1), "{served:?}");
+        assert!(
+            served.iter().all(|count| *count > 30 && count.abs_diff(served[0]) <= 1),
+            "{served:?}"
+        );
     }
 }

@@ -1,5 +1,7 @@
-//! The data that all sessions of a node share and none changes: identity, password, limits and
-//! configuration.
+//! Every command may need the node's identity, password, limits or settings. [`ServerInfo`] bundles
+//! them, and all connections of a node share one.
+//!
+//! [`Limits`] bounds the memory that one client can make the node use.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -19,7 +21,7 @@ use crate::server::sentinel::SentinelSettings;
 /// The version of Redis that a node announces by default.
 pub const REDIS_VERSION: &str = RedisVersion::DEFAULT;
 
-/// The node as its sessions know it; they share it through an `Arc`.
+/// The node as its connections know it. They share this value through an `Arc`.
 #[derive(Clone, Debug)]
 pub struct ServerInfo {
     /// This node.
@@ -29,21 +31,21 @@ pub struct ServerInfo {
     /// The password of the user `default`, until the cluster sets another one. With `None`, every
     /// client is authenticated from the start.
     pub password: Option<Password>,
-    /// The bounds on each session.
+    /// The limits on each connection.
     pub limits: Limits,
-    /// The consistency of new sessions, and of a session after RESET.
+    /// The consistency mode of a new connection, and after RESET.
     pub consistency: Consistency,
     /// The settings of CONFIG.
     pub config: Parameters,
-    /// The members that this node still waits for.
+    /// The founding members that this node still waits for.
     pub awaited: Awaited,
-    /// The users, and the refused requests.
+    /// The ACL users and ACL LOG.
     pub access: Access,
     /// The addresses of all nodes for clients.
     pub endpoints: Endpoints,
     /// The settings for clients of Redis Sentinel.
     pub sentinel: SentinelSettings,
-    /// The wish of MEMORY PURGE.
+    /// The flag by which MEMORY PURGE requests a defragmentation.
     pub purge_request: PurgeRequest,
 }
 
@@ -56,24 +58,25 @@ impl PurgeRequest {
         self.0.store(true, Ordering::Relaxed);
     }
 
-    /// True if it was set since the previous call.
+    /// Clears the flag, and returns whether it was set.
     pub fn take(&self) -> bool {
         self.0.swap(false, Ordering::Relaxed)
     }
 }
 
-/// The founders that a node with an empty directory has not heard from yet. The node sets them, and
-/// its sessions report them to clients.
+/// The founding members that a node with an empty data directory has not heard from yet.
+///
+/// The node sets the list, and its connections report it to clients.
 #[derive(Clone, Debug, Default)]
 pub struct Awaited(Arc<Mutex<Vec<NodeId>>>);
 
 impl Awaited {
-    /// Replaces the members.
+    /// Replaces the list of awaited members.
     pub fn set(&self, members: Vec<NodeId>) {
         *self.0.lock() = members;
     }
 
-    /// Their ids. `None` if the node waits for no member.
+    /// The ids, separated by commas. `None` if the node waits for no member.
     pub fn ids(&self) -> Option<String> {
         let ids: Vec<String> = self.0.lock().iter().map(ToString::to_string).collect();
         (!ids.is_empty()).then(|| ids.join(", "))
@@ -85,19 +88,23 @@ impl Awaited {
     }
 }
 
-/// The limits of one session. Announced lengths are checked against them before any allocation, so
-/// a client costs no more memory than the bytes that it has sent. Each limit must be at least 1,
-/// and `request_bytes_max` below 4 GiB.
+/// The limits of one connection.
+///
+/// Announced lengths are checked against the limits before any allocation, so a client costs no
+/// more memory than the bytes that it has sent. Each limit must be at least 1, and
+/// `request_bytes_max` below 4 GiB.
 #[derive(Clone, Debug)]
 pub struct Limits {
     /// The number of databases that a client may select, at most 256. Default 16, as in Redis.
     pub databases: usize,
     /// Longest key, in bytes; a longer one is answered with an error. Default 64 KiB.
     pub key_bytes_max: usize,
-    /// The longest value, also as the result of a command, and so the longest argument of a
-    /// request, in bytes (Redis: proto-max-bulk-len). A RESP request with a longer one is read to
-    /// its end and answered with an error. But if no node may store a value of that length, the
-    /// connection closes. Default 512 MiB.
+    /// The longest value, and so the longest argument, in bytes (Redis: proto-max-bulk-len).
+    /// Default 512 MiB.
+    ///
+    /// The limit also holds for a value that a command computes. A RESP request with a longer
+    /// argument is read to its end and answered with an error. But if no node could store a value
+    /// of that length, the connection closes.
     pub value_bytes_max: usize,
     /// The longest pattern of KEYS and SCAN, in bytes. A longer one is answered with an error.
     /// Default 64 KiB, the length of the longest key.
@@ -115,25 +122,23 @@ pub struct Limits {
     /// A command with a longer reply gets an error instead, because MGET can name one large value a
     /// million times. Default 513 MiB.
     pub reply_bytes_max: usize,
-    /// The node's budget, for requests and replies. Default: no bound.
+    /// The node's memory budget for requests and replies. Default: no bound.
     pub working_memory: Arc<WorkingMemory>,
-    /// The order in which long requests get that memory.
+    /// The queue in which long requests wait for working memory.
     pub long_requests: Arc<LongRequests>,
-    /// From this many unwritten bytes on, including shared values,
-    /// [`Work::Flush`](crate::Work::Flush) asks the driver to write the output before the
-    /// session makes more. Default 1 MiB.
+    /// From this many unwritten bytes on, including shared values, the connection writes its output
+    /// before it makes more replies. Default 1 MiB.
     pub output_bytes_max: usize,
-    /// The most bytes of messages that wait for a slow client. One that exceeds it is closed.
-    /// Default 32 MiB, as in Redis for subscribers.
+    /// The most bytes of push messages that may wait for a slow client before it is closed. Default
+    /// 32 MiB, as for subscribers in Redis.
     pub push_bytes_max: usize,
-    /// Most bytes of encoded commands in one [`Work::Write`](crate::Work::Write), or of
-    /// encoded writes in one [`Work::Stamp`](crate::Work::Stamp), unless a single command
-    /// is longer; approximate. Default 1 MiB.
+    /// The approximate limit on the encoded commands of one proposal, or of one batch of eventual
+    /// writes, in bytes. A single command may be longer. Default 1 MiB.
     pub batch_bytes_max: usize,
-    /// Most commands in one run of any kind. Default 4096.
+    /// The most pipelined commands that are executed as one run. Default 4096.
     pub batch_commands_max: usize,
-    /// The most eventual writes that are stamped in one step of the core. A longer run is stamped
-    /// in parts. Default 1024.
+    /// The most eventual writes that get their timestamps in one step of the core. A longer run is
+    /// stamped in parts. Default 1024.
     pub stamp_writes_max: usize,
     /// Wrong passwords in a row before the connection is closed. Default 8.
     pub wrong_passwords_max: u32,
@@ -151,8 +156,10 @@ impl Limits {
         shape.reply(outcome, self.reply_bytes_max)
     }
 
-    /// `output_bytes_max`, lowered for this limit on the memory of all clients. An output buffer
-    /// may take twice as much, and some dozens of readers must fit into that memory.
+    /// `output_bytes_max`, lowered to suit a limit on the memory of all clients.
+    ///
+    /// An output buffer may take twice the result, and some dozen such buffers must fit into
+    /// `client_bytes_max`.
     pub fn output_bytes_within(&self, client_bytes_max: usize) -> usize {
         match client_bytes_max {
             usize::MAX => self.output_bytes_max,
@@ -206,7 +213,7 @@ impl ServerInfo {
         }
     }
 
-    /// The bytes of replies that a new session makes ahead of its client's reading.
+    /// The most bytes of replies that a new connection buffers before its client reads them.
     pub fn output_bytes_max(&self) -> usize {
         self.limits.output_bytes_within(self.config.client_bytes_max())
     }
@@ -229,7 +236,7 @@ impl Password {
         Password { digest: Sha256::digest(password).into() }
     }
 
-    /// The digest.
+    /// The SHA-256 digest of the password.
     pub fn digest(&self) -> [u8; 32] {
         self.digest
     }

@@ -1,16 +1,19 @@
-//! The queue in which long requests get working memory, before the node reads their bytes.
+//! Many clients that upload large values at once could exhaust a node's memory. So a long request
+//! queues for *working memory*, the node's budget for requests and replies, before its bytes are
+//! read.
 //!
 //! MSET and MULTI do not announce their length, so a request may need more memory while it holds
 //! some. Four rules prevent deadlock and starvation:
 //!
-//! - The oldest request waits for no other request of this node, only for the group's turn.
+//! - The oldest request waits for no other request of this node, only for the Raft group's turn
+//!   (`group_turn.rs`).
 //! - The others grow only while all together stay within a share of the budget.
 //! - No request overtakes one that waits.
 //! - A client that stops sending loses its place and its reservation. Its bytes still count against
 //!   `--max-client-memory`. When it sends again, it joins the end of the queue.
 //!
 //! A request that these rules admit acquires its memory from the pool, like any other work. Only
-//! the first waiting request can go on, so each change of the queue wakes that one.
+//! the first waiting request can proceed, so each change of the queue wakes only that request.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -21,23 +24,26 @@ use parking_lot::Mutex;
 
 use super::group_turn::GroupTurn;
 
-/// The share of concurrent requests, in eighths of the budget. A long reply needs over half.
+/// The share of the budget for concurrent requests, in eighths. A long reply needs over half of the
+/// budget.
 const SHARE_EIGHTHS: usize = 3;
 
-/// The most that all requests reserve, in eighths. The oldest one may need more, but its copies in
-/// the log and in the store count against `--maxmemory` too.
+/// The most that all requests reserve together, in eighths of the budget.
+///
+/// The oldest request may need more, but its copies in the log and in the store also count against
+/// `--maxmemory`.
 const TOTAL_EIGHTHS: usize = 6;
 
 /// A request keeps its place through this many calls of [`LongRequests::drop_stalled`].
 const IDLE_CHECKS_MAX: u32 = 2;
 
-/// The long requests of a node.
+/// The queue of a node's long requests.
 #[derive(Debug, Default)]
 pub struct LongRequests(Mutex<Admissions>);
 
 #[derive(Debug, Default)]
 struct Admissions {
-    /// By the order of arrival.
+    /// The requests by their numbers, which follow the order of arrival.
     all: BTreeMap<u64, Admission>,
     latest: u64,
     turn: GroupTurn,
@@ -48,34 +54,37 @@ struct Admission {
     /// The bytes that the request may use.
     granted: usize,
     reserved: Reserved,
-    /// Set while the request waits, …
+    /// Set while the request waits.
     waker: Option<Waker>,
-    /// … and its place in the pool's queue, while only the pool holds it up.
+    /// The request's place in the memory pool's queue, while only the pool holds it up.
     place: QueuePlace,
-    /// True once it has not fitted into this node's part of the share.
+    /// True once the request has exceeded this node's part of the share, and so needs the group's
+    /// turn.
     needs_turn: bool,
-    /// True once the request waits for the node, and no longer for its client.
+    /// True once the request has arrived whole, and so waits for the node instead of its client.
     is_launched: bool,
     idle_checks: u32,
 }
 
-/// The place of one request in the queue, and its memory, until it is dropped.
+/// One request's place in the queue and its memory. Dropping the permit frees both.
 #[derive(Debug)]
 pub struct RequestPermit {
     queue: Arc<LongRequests>,
     number: u64,
-    /// The bytes that it was granted before it [stepped aside](RequestPermit::step_aside).
+    /// The bytes that the request was granted before it [stepped aside](RequestPermit::step_aside).
     set_aside: Option<usize>,
 }
 
 impl LongRequests {
-    /// A permit for no bytes yet.
+    /// A permit that holds no memory yet.
     pub fn permit(self: &Arc<Self>) -> RequestPermit {
         RequestPermit { queue: Arc::clone(self), number: 0, set_aside: None }
     }
 
-    /// Takes the tickets of the live peers at each heartbeat. Returns this node's ticket.
-    /// A node that `is_behind` with its snapshots delays the long requests of its peers.
+    /// Takes the live peers' tickets for the group's turn, and returns this node's ticket.
+    ///
+    /// Call it at each heartbeat. A node that `is_behind` with its snapshots delays the long
+    /// requests of its peers.
     pub fn exchange_tickets(
         &self,
         id: NodeId,
@@ -83,7 +92,7 @@ impl LongRequests {
         is_behind: bool,
     ) -> Option<u64> {
         let Admissions { all, turn, .. } = &mut *self.0.lock();
-        let oldest = all.iter().find(|(_, it)| it.needs_turn).map(|(number, _)| *number);
+        let oldest = all.iter().find(|(_, request)| request.needs_turn).map(|(number, _)| *number);
         turn.update(id, peers, oldest, is_behind);
         if oldest.is_some() {
             wake_first(all);
@@ -91,25 +100,27 @@ impl LongRequests {
         turn.ticket
     }
 
-    /// Takes the memory of clients that have stopped sending. Call it once a second.
+    /// Takes the reservations away from clients that have stopped sending. Call it once a second.
     pub fn drop_stalled(&self) {
-        self.0.lock().all.retain(|_, it| {
-            // A waiting request asks again, unless its client has stopped reading earlier replies.
-            it.waker.iter().for_each(Waker::wake_by_ref);
-            it.idle_checks += u32::from(!it.is_launched);
-            it.idle_checks <= IDLE_CHECKS_MAX
+        self.0.lock().all.retain(|_, request| {
+            // A woken request asks again and so resets its count, unless its client has stopped
+            // reading earlier replies.
+            request.waker.iter().for_each(Waker::wake_by_ref);
+            request.idle_checks += u32::from(!request.is_launched);
+            request.idle_checks <= IDLE_CHECKS_MAX
         });
     }
 }
 
 fn wake_first(all: &BTreeMap<u64, Admission>) {
-    if let Some(waker) = all.values().find_map(|it| it.waker.as_ref()) {
+    if let Some(waker) = all.values().find_map(|request| request.waker.as_ref()) {
         waker.wake_by_ref();
     }
 }
 
 impl Admission {
-    /// Grows the reservation to `bytes`. False if the pool lacks them: then it wakes `waker`.
+    /// Grows the reservation to `bytes`. False if the pool lacks the memory; the pool then wakes
+    /// `waker` later.
     fn reserve(
         &mut self,
         bytes: usize,
@@ -117,15 +128,15 @@ impl Admission {
         memory: &Arc<WorkingMemory>,
         waker: &Waker,
     ) -> bool {
-        // `bytes` is an upper bound. The session refuses a request whose real need does not fit.
+        // `bytes` is an upper bound. The connection refuses a request whose real need does not fit.
         let more = bytes.saturating_sub(self.reserved.bytes()).min(self.reserved.available().alone);
         if self.granted == 0 {
             let acquired = memory.acquire(Consumer::Request, more, &mut self.place, waker);
             return acquired.map(|reserved| self.reserved = reserved).is_ok();
         }
         if self.reserved.try_grow(more).is_err() {
-            // An upload cannot free its bytes and begin again. So the oldest one exceeds the
-            // budget, and the requests that wait for its memory get it soon.
+            // An upload cannot free its bytes and begin again. So let the oldest upload exceed the
+            // budget: it finishes, and the waiting requests soon get its memory.
             if !is_oldest || !memory.may_overdraw(more) {
                 memory.wait(Shortage(more), &mut self.place, waker);
                 return false;
@@ -138,8 +149,9 @@ impl Admission {
 }
 
 impl RequestPermit {
-    /// Asks for `bytes` in all, and shows that the client is active. False if it must ask again
-    /// when `waker` is woken.
+    /// Requests a total of `bytes`, and marks the client as active.
+    ///
+    /// Returns false if the request must wait. Call again when `waker` is woken.
     pub fn grow_to(&mut self, bytes: usize, memory: &Arc<WorkingMemory>, waker: &Waker) -> bool {
         let Admissions { all, latest, turn } = &mut *self.queue.0.lock();
         self.set_aside = None;
@@ -149,11 +161,11 @@ impl RequestPermit {
             Admission { reserved: memory.empty(Consumer::Request), ..Admission::default() }
         });
         let (mut older, eighth) = (all.range(..self.number).peekable(), memory.max() / 8);
-        let others: usize = all.values().map(|it| it.granted).sum();
+        let others: usize = all.values().map(|request| request.granted).sum();
         let share = SHARE_EIGHTHS * eighth;
         let is_oldest = older.peek().is_none();
-        let is_next =
-            is_oldest || others + bytes <= share && older.all(|(_, it)| it.waker.is_none());
+        let is_next = is_oldest
+            || others + bytes <= share && older.all(|(_, request)| request.waker.is_none());
         let needs_turn = others + bytes > share / (turn.live_peers + 1);
         own.needs_turn |= needs_turn;
         if bytes > own.granted && is_next && (!needs_turn || turn.admits(self.number)) {
@@ -174,15 +186,17 @@ impl RequestPermit {
         is_granted
     }
 
-    /// Notes that this many of its bytes exist, so that the pool does not count them twice.
+    /// Notes that `bytes` of the reservation are allocated, so that the pool does not count them
+    /// twice.
     pub fn note_allocated(&self, bytes: usize) {
         if let Some(Admission { reserved, .. }) = self.queue.0.lock().all.get_mut(&self.number) {
             reserved.set_unallocated(reserved.bytes().saturating_sub(bytes));
         }
     }
 
-    /// Gives up the place and the share of a complete request until its launch, because it waits
-    /// for memory that a younger request may hold.
+    /// Takes a complete request out of the queue until [`RequestPermit::launch`].
+    ///
+    /// Call it if the request waits for memory that a younger request may hold.
     pub fn step_aside(&mut self) {
         let all = &mut self.queue.0.lock().all;
         if let Some(own) = all.remove(&self.number) {
@@ -194,7 +208,7 @@ impl RequestPermit {
     /// Notes that the request has arrived whole. It keeps its place however long its answer takes.
     pub fn launch(&mut self) {
         let Admissions { all, latest, .. } = &mut *self.queue.0.lock();
-        // Its bytes exist, so it counts again without a wait.
+        // A request that has stepped aside rejoins without a wait: its bytes exist already.
         if let Some(granted) = self.set_aside.take() {
             *latest += 1;
             self.number = *latest;
@@ -202,7 +216,7 @@ impl RequestPermit {
         }
         if let Some(own) = all.get_mut(&self.number) {
             own.is_launched = true;
-            // The copy in the store counts against `--maxmemory`, and the others exist.
+            // Nothing more will be allocated here: the store's copy counts against `--maxmemory`.
             own.reserved.set_unallocated(0);
         }
     }
@@ -212,7 +226,9 @@ impl RequestPermit {
         self.queue.0.lock().all.get(&self.number).map_or(0, |own| own.reserved.bytes())
     }
 
-    /// Keeps only the place, for a command that reserves memory itself and would wait for its own.
+    /// Frees the memory, but keeps the place in the queue.
+    ///
+    /// A command that reserves memory itself would otherwise wait for its own reservation.
     pub fn release_memory(&self) {
         if let Some(own) = self.queue.0.lock().all.get_mut(&self.number) {
             own.reserved.shrink(usize::MAX);
@@ -239,7 +255,7 @@ mod tests {
 
     const MB: usize = 1 << 20;
 
-    /// True from a wake-up to the next look.
+    /// A waker that remembers a wake-up until the test takes it.
     #[derive(Default)]
     struct Woken(AtomicBool);
 

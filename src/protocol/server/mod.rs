@@ -1,13 +1,14 @@
-//! What all sessions of a node share.
+//! The state that all connections of a node share: identity, limits, users, settings, and the
+//! node's view of the cluster.
 //!
 //! | file | idea |
 //! |---|---|
 //! | `info` | identity, password and limits |
 //! | `long_requests`, `group_turn` | the order in which long requests get working memory |
-//! | `access` | the users, and the log of refused requests |
+//! | `access` | the ACL users, and ACL LOG |
 //! | `audit` | the events of the audit log, and the limit on their rate |
 //! | `parameters`, `event_classes` | the settings of CONFIG GET and CONFIG SET |
-//! | `setting`, `setting_kind` | the table of those with an effect; their valid values |
+//! | `setting`, `setting_kind` | the table of settings with an effect, and their types |
 //! | `renames` | `rename-command` |
 //! | `shard` | the cluster as CLUSTER shows it |
 //! | `sentinel` | the group as SENTINEL shows it |

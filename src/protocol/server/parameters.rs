@@ -1,8 +1,14 @@
-//! The settings that CONFIG GET returns and CONFIG SET changes.
+//! The values of a node's settings, for CONFIG GET and CONFIG SET.
 //!
-//! Most settings stay the same while a node runs. Some can change, and the node applies them.
-//! Others exist only in Redis and describe features that a node does not have, such as the
-//! encodings of lists. Tools set them routinely, so they can be set and have no effect.
+//! Tools written for Redis read and set many settings, so there are three kinds:
+//!
+//! - Settings with an effect, declared in `setting.rs`. The node applies their changes.
+//! - Settings for features that only Redis has, such as the encodings of lists. CONFIG SET accepts
+//!   them, and nothing happens.
+//! - Settings that are fixed while a node runs. CONFIG SET accepts only their present value.
+//!
+//! Values are kept as text behind a lock. Those with an effect are mirrored in atomics, so that
+//! commands read them without the lock.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicI64, Ordering};
@@ -79,7 +85,7 @@ static WITHOUT_EFFECT: &[Declaration] = &[
     ("zset-max-ziplist-value", COUNT, "64"),
 ];
 
-/// The settings that CONFIG SET changes with an effect.
+/// The origins of the settings that CONFIG SET changes with an effect.
 const APPLIED: &[Origin] = &[Origin::RowFlag, Origin::OwnFlag];
 
 fn changeable() -> impl Iterator<Item = &'static Declaration> {
@@ -115,10 +121,11 @@ const ALIASES: [(&str, &str); 2] = [
     ("commandlog-slow-execution-max-len", "slowlog-max-len"),
 ];
 
-/// A node shows this setting under the name of its flag too, which CONFIG SET does not take.
+/// A flag and the setting that it stands for. CONFIG GET shows both names; CONFIG SET takes only
+/// the second.
 const CLIENTS_FLAG: (&str, &str) = ("max-client-memory", "maxmemory-clients");
 
-/// The settings of a node, which all its sessions share.
+/// The settings of a node, which all its connections share.
 #[derive(Clone, Default)]
 pub struct Parameters(Arc<Shared>);
 
@@ -130,11 +137,11 @@ impl std::fmt::Debug for Parameters {
 
 struct Shared {
     values: Mutex<BTreeMap<&'static str, String>>,
-    /// The number of each row of the table, so that commands read it without a lock.
+    /// The numeric value of each row of `TABLE`, so that commands read it without a lock.
     numbers: [AtomicI64; TABLE.len()],
     /// `maxmemory-policy`, which belongs to the cluster.
     policies: OnceLock<SharedPolicies>,
-    /// Only a node reads a redis.conf, and knows its further directives.
+    /// Parses the other directives of a redis.conf, which only the node crate knows.
     directives: OnceLock<DirectiveParser>,
 }
 
@@ -158,28 +165,31 @@ impl Default for Shared {
 /// Changes by CONFIG SET: known names with values in their canonical form.
 pub type Changes = Vec<(&'static str, String)>;
 
-/// Reads the name and the value of a directive that has no row here; `None` if it is unknown. It
-/// returns the name of the setting that the directive stands for, or its own if it has no effect.
-/// An error is the reason for a refusal.
+/// Parses the name and the value of a redis.conf directive that has no row here.
+///
+/// Returns the setting that the directive stands for, or the directive's own name if it has no
+/// effect. `None` means an unknown directive, and an error is the reason for a refusal.
 pub type DirectiveParser = fn(&str, &str) -> Option<Result<(&'static str, String), String>>;
 
-/// The changes of a CONFIG SET beside `maxmemory-policy`, which takes a round trip through the log.
+/// The other changes of a CONFIG SET that also sets `maxmemory-policy`.
+///
+/// The policy takes a round trip through the log, so the other changes happen before or after it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct BesidePolicy {
-    /// The node makes these before it proposes the policy.
+    /// The changes that the node makes before it proposes the policy.
     pub before: Changes,
-    /// These take `before` back if the policy is refused.
+    /// The changes that revert `before` if the policy is refused.
     pub undo: Changes,
-    /// The node makes these once the log has the policy.
+    /// The changes that the node makes once the log has the policy.
     pub after: Changes,
 }
 
 impl Parameters {
-    /// Redis's reason for refusing a setting that only a start can change.
+    /// Redis's error for a setting that only a restart can change.
     pub const IMMUTABLE: &str = "can't set immutable config";
 
-    /// The settings with which the node was `started`, with names in lower case, and those of
-    /// Redis.
+    /// The defaults, overridden by the settings with which the node was `started`. Names are in
+    /// lower case.
     pub fn new(started: Vec<(&'static str, String)>) -> Parameters {
         let parameters = Parameters::default();
         parameters.change(FIXED.iter().map(|(name, value)| (*name, String::from(*value))));
@@ -193,7 +203,7 @@ impl Parameters {
         declared(APPLIED).map(|(name, ..)| *name)
     }
 
-    /// Those of them for which the node's `Config` has no field, and so no flag of its own.
+    /// The applied settings that have no field in the node's `Config`, and so no hand-written flag.
     pub fn without_own_flag() -> impl Iterator<Item = &'static str> {
         declared(&[Origin::RowFlag]).map(|(name, ..)| *name)
     }
@@ -219,24 +229,24 @@ impl Parameters {
         ALIASES.iter().find(|(alias, _)| *alias == name).map(|(_, own)| *own)
     }
 
-    /// The setting that a flag of the node gives its value.
+    /// The name of the setting that a flag of the node sets.
     pub fn of_flag(flag: &str) -> &str {
         if flag == CLIENTS_FLAG.0 { CLIENTS_FLAG.1 } else { flag }
     }
 
-    /// The same settings, with the eviction policies of a store.
+    /// Connects these settings to the eviction policies of a store.
     pub fn with_policies(self, policies: &SharedPolicies) -> Parameters {
         self.0.policies.get_or_init(|| policies.clone());
         self
     }
 
-    /// The same settings, in which CONFIG SET also takes the directives of `parser`.
+    /// Lets CONFIG SET also accept the directives that `parser` knows.
     pub fn with_directives(self, parser: DirectiveParser) -> Parameters {
         self.0.directives.get_or_init(|| parser);
         self
     }
 
-    /// True if a setting or a directive has this name, in any case.
+    /// True if a setting or a directive has this name, in upper or lower case.
     pub(crate) fn knows(&self, name: &[u8]) -> bool {
         let name = String::from_utf8_lossy(name).to_ascii_lowercase();
         self.0.values.lock().contains_key(&*name) || self.directive(&name, "").is_some()
@@ -251,7 +261,7 @@ impl Parameters {
         self.0.policies.get().map(|policies| policies.of(database)).unwrap_or_default()
     }
 
-    /// Replaces values.
+    /// Stores new values, without checking them.
     pub fn change(&self, changes: impl IntoIterator<Item = (&'static str, String)>) {
         let mut values = self.0.values.lock();
         values.extend(changes);
@@ -275,10 +285,10 @@ impl Parameters {
         T::of(setting.row, number, || self.get(setting.name()))
     }
 
-    /// The lengths from which a request and a reply belong into COMMANDLOG; `usize::MAX` for none.
+    /// The lengths from which COMMANDLOG records a request and a reply; `usize::MAX` for never.
     pub fn large_bytes_min(&self) -> [usize; 2] {
         [setting::COMMANDLOG_REQUEST_LARGER_THAN, setting::COMMANDLOG_REPLY_LARGER_THAN]
-            .map(|it| self.read(it).map_or(usize::MAX, |bytes| bytes as usize))
+            .map(|threshold| self.read(threshold).map_or(usize::MAX, |bytes| bytes as usize))
     }
 
     /// True if writes may cause keyspace notifications on this node.
@@ -308,7 +318,7 @@ impl Parameters {
         self.read(setting::HLL_SPARSE_MAX_BYTES).try_into().unwrap_or(u32::MAX)
     }
 
-    /// The settings whose name fulfils the condition. A password is shown as empty.
+    /// The settings whose names `is_wanted` accepts. A password is shown as empty.
     pub fn list(&self, is_wanted: impl Fn(&str) -> bool) -> Vec<(&'static str, String)> {
         let values = self.0.values.lock();
         let wanted = values.iter().filter(|(name, _)| is_wanted(name));
@@ -322,12 +332,14 @@ impl Parameters {
         self.0.values.lock().get(name).cloned().unwrap_or_default()
     }
 
-    /// Orders the `changes` beside a new policy, so that no key is evicted between the two steps
-    /// that the old settings and the new ones would both keep.
+    /// Splits `changes` into those before and those after a new eviction policy.
+    ///
+    /// Between the steps, no key may be evicted that both the old and the new settings would keep.
     pub(crate) fn beside_policy(&self, changes: Changes) -> BesidePolicy {
         let bound = |bytes| if bytes == 0 { u64::MAX } else { bytes };
         let former = self.read(setting::MAXMEMORY);
-        // The new policy must not meet a lower old bound, nor the old policy a lower new bound.
+        // Raise `maxmemory` before the policy changes, and lower it afterwards. So neither policy
+        // runs with a limit lower than its own.
         let raises =
             setting::MAXMEMORY.changed(&changes).is_some_and(|new| bound(new) > bound(former));
         let (before, after): (Changes, Changes) =
@@ -336,8 +348,7 @@ impl Parameters {
         BesidePolicy { before, undo, after }
     }
 
-    /// If a command that `took` this long belongs into SLOWLOG: the number of commands that SLOWLOG
-    /// keeps.
+    /// The capacity of SLOWLOG if a command that `took` this long is slow, otherwise `None`.
     pub fn keeps_slow(&self, took: Duration) -> Option<usize> {
         let is_slow = took >= self.read(setting::SLOWLOG_LOG_SLOWER_THAN)?;
         is_slow.then(|| self.read(setting::SLOWLOG_MAX_LEN) as usize)
@@ -346,7 +357,7 @@ impl Parameters {
     /// The change that `CONFIG SET name value` asks for.
     ///
     /// # Errors
-    /// Redis's text without its `ERR`.
+    /// Redis's error text, without the `ERR`.
     pub fn parse(&self, name: &[u8], value: &[u8]) -> Result<(&'static str, String), String> {
         let name = String::from_utf8_lossy(name).to_ascii_lowercase();
         let value = String::from_utf8_lossy(value);
@@ -359,7 +370,7 @@ impl Parameters {
         }
         let present = self.0.values.lock().get_key_value(&*name).map(|(k, v)| (*k, v.clone()));
         match (present, self.directive(&name, &value)) {
-            // Accept a value that holds anyway, such as the port, because tools set it.
+            // Tools set fixed settings such as the port. Accept the value that holds anyway.
             (Some((name, own)), _) if own == value => Ok((name, own)),
             (Some((name, own)), _)
                 if FIXED.contains(&(name, own.as_str())) && own.eq_ignore_ascii_case(&value) =>

@@ -1,4 +1,5 @@
-//! The answers and events of SENTINEL: each node as a Redis Sentinel that watches its own group.
+//! Lets clients of Redis Sentinel find the Raft leader. Each node answers SENTINEL, and publishes
+//! Sentinel's events, as if it were a Sentinel that watches its own group.
 //!
 //! The leader is the master, the other members are its replicas, and all members are the
 //! sentinels. `service/discovery/sentinel.rs` decides when a node names a master.
@@ -31,7 +32,7 @@ impl Default for SentinelSettings {
     }
 }
 
-/// A subcommand of SENTINEL. The session has checked the master's name.
+/// A subcommand of SENTINEL. Its handler has checked the master's name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SentinelQuery {
     /// GET-MASTER-ADDR-BY-NAME.
@@ -54,7 +55,7 @@ pub enum SentinelQuery {
 }
 
 impl SentinelQuery {
-    /// True if a client asks this to choose the node for its commands.
+    /// True if a client sends this query to choose the node for its commands.
     pub fn chooses_node(self) -> bool {
         matches!(self, Self::MasterAddress { .. } | Self::Master | Self::Masters | Self::Replicas)
     }
@@ -77,36 +78,37 @@ pub struct SentinelView<'a> {
     pub term: u64,
     /// All members by id.
     pub nodes: Vec<ShardNode>,
-    /// The other members that are sentinels for this client, each with its port for that.
+    /// The other members that act as sentinels for this client, each with its Sentinel port.
     pub sentinels: Vec<ShardNode>,
     /// The number of votes that elect a leader.
     pub quorum: usize,
-    /// True if so many voters are alive.
+    /// True if a quorum of voters is alive.
     pub has_quorum: bool,
     /// The election timeout.
     pub down_after: Duration,
-    /// False if every node calls itself a master in ROLE. Clients would refuse it as a replica.
+    /// False if every node calls itself a master in ROLE. Clients would refuse such a node as a
+    /// replica.
     pub has_replicas: bool,
     /// False for a client without authentication, which learns no names, terms or log indexes.
     pub shows_details: bool,
 }
 
-/// The code with which the Sentinel client specification sends a client to the next sentinel.
+/// The error that sends a client to the next sentinel, by the Sentinel client specification.
 const NO_MASTER: &str = "IDONTKNOW this node knows no leader with a majority: ask another node";
 
 type Fields = Vec<(&'static str, String)>;
 
 impl SentinelView<'_> {
-    /// The answer to a question.
-    pub fn answer(&self, question: SentinelQuery) -> Reply {
-        match (question, self.master_node()) {
+    /// The reply to a subcommand of SENTINEL.
+    pub fn answer(&self, query: SentinelQuery) -> Reply {
+        match (query, self.master_node()) {
             (SentinelQuery::MyId, _) => Reply::text(self.run_id(self.own)),
             (SentinelQuery::CheckQuorum, _) => self.check_quorum(),
-            (SentinelQuery::Sentinels, _) => {
-                Reply::Array(self.sentinels.iter().map(|it| self.describe_sentinel(it)).collect())
-            }
+            (SentinelQuery::Sentinels, _) => Reply::Array(
+                self.sentinels.iter().map(|node| self.describe_sentinel(node)).collect(),
+            ),
             (SentinelQuery::MasterAddress { prefers_null: true }, None) => Reply::NullArray,
-            // Not a master with the flag `s_down`: node-redis would ask this node again for ever.
+            // An error, not a master flagged `s_down`: node-redis would ask this node for ever.
             (_, None) => Reply::error(NO_MASTER),
             (SentinelQuery::MasterAddress { .. }, Some(master)) => {
                 let address = [master.host.clone(), master.port.to_string()];
@@ -127,7 +129,8 @@ impl SentinelView<'_> {
     pub fn summary(&self, former: Option<&ShardNode>) -> String {
         let status = if self.master_node().is_some() { "ok" } else { "sdown" };
         let master = self.master_node().or(former);
-        let replicas = self.replicas().filter(|node| master.is_none_or(|it| it.id != node.id));
+        let replicas =
+            self.replicas().filter(|node| master.is_none_or(|master| master.id != node.id));
         format!(
             "name={},status={status},address={},slaves={},sentinels={}",
             self.master_name,
@@ -148,8 +151,8 @@ impl SentinelView<'_> {
         let (name, new) = (self.master_name, host_and_port(master));
         let old = host_and_port(former);
         let switch = SentinelChannel::SwitchMaster.message(format!("{name} {old} {new}"));
-        // As in Redis, `+slave` follows for each replica. node-redis reacts only to that: its
-        // pattern for `+switch-master` lacks the plus.
+        // As in Redis, `+slave` follows for each replica. node-redis reacts only to `+slave`,
+        // because its pattern for `+switch-master` lacks the plus.
         let replicas = self.nodes.iter().filter(|node| node.id != master.id).map(|node| {
             let text = format!("slave {} {} @ {name} {new}", address(node), host_and_port(node));
             SentinelChannel::Replica.message(text)
@@ -188,7 +191,8 @@ impl SentinelView<'_> {
         ))
     }
 
-    /// The fields of every instance, and then `own`. Predis reads the first five by position.
+    /// The fields that every instance has, followed by `own`. Predis reads the first five by
+    /// position.
     fn describe(&self, name: String, node: &ShardNode, role: &str, own: Fields) -> Reply {
         let flags = match node.condition {
             Condition::Online => role.to_owned(),

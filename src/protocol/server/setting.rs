@@ -1,9 +1,9 @@
-//! The settings that the node or its sessions read while they run. Each is declared once: with its
-//! effect, the type in which it is [read](crate::Parameters::read), its name, its valid values and
-//! its default.
+//! Declares each setting that has an effect, in one table. A row has the setting's purpose, the
+//! Rust type in which it is [read](crate::Parameters::read), its name, its valid values and its
+//! default. The macro makes a typed constant of each row, such as [`MAXMEMORY`].
 //!
-//! Most users of a setting read it each time. For the others, a start and CONFIG SET both call
-//! `src/node/server_commands/config_set.rs:apply`.
+//! Most code reads a setting each time that it needs the value. For the remaining settings, the
+//! node's start and CONFIG SET both call `src/node/server_commands/config_set.rs:apply`.
 
 use std::marker::PhantomData;
 use std::time::Duration;
@@ -16,9 +16,9 @@ use super::setting_kind::Kind::{
     self, Bytes, BytesOrPercent, Events, Number, OneOf, Percentiles, Text, Time, YesNo, Zone,
 };
 
-/// Names a setting whose value is a `T`.
+/// A handle for a setting whose value has the type `T`.
 pub struct Setting<T> {
-    /// Its position in the table.
+    /// The setting's index in the table.
     pub(super) row: usize,
     value: PhantomData<T>,
 }
@@ -34,7 +34,7 @@ pub(super) enum Origin {
     /// CONFIG SET, and a flag with a public field in the node's `Config`. That flag takes its
     /// default from the row, and keeps its released spellings: there `1g` is 1024 MiB.
     OwnFlag,
-    /// Only a flag of the node. The default is for sessions without a node.
+    /// Only a flag of the node. The row's default serves connections that have no node.
     StartOnly,
 }
 
@@ -65,14 +65,14 @@ settings! {
     RowFlag {
         /// True if the node defragments its memory by itself.
         ACTIVEDEFRAG: bool = ("activedefrag", YesNo, "yes");
-        /// The commands that COMMANDLOG keeps for their large replies.
+        /// The most entries in COMMANDLOG's log of large replies.
         COMMANDLOG_LARGE_REPLY_MAX_LEN: u64 =
             ("commandlog-large-reply-max-len", Number(0, 1_000_000), "128");
-        /// The commands that COMMANDLOG keeps for their large requests.
+        /// The most entries in COMMANDLOG's log of large requests.
         COMMANDLOG_LARGE_REQUEST_MAX_LEN: u64 =
             ("commandlog-large-request-max-len", Number(0, 1_000_000), "128");
-        /// The bytes from which a reply is large. Valkey has 1 MB, but here a session measures its
-        /// commands only on request.
+        /// The bytes from which a reply is large. Valkey's default is 1 MB, but here a connection
+        /// measures its commands only if this is set.
         COMMANDLOG_REPLY_LARGER_THAN: Option<u64> =
             ("commandlog-reply-larger-than", Number(-1, i64::MAX), "-1");
         /// The bytes from which a request is large.
@@ -85,7 +85,7 @@ settings! {
             ("latency-monitor-threshold", Time(Millis, 0, i64::MAX), "0");
         /// True if the node keeps a histogram of each command's latencies.
         LATENCY_TRACKING: bool = ("latency-tracking", YesNo, "yes");
-        /// The percentiles of those histograms that INFO shows.
+        /// The latency percentiles that INFO shows.
         LATENCY_TRACKING_INFO_PERCENTILES: String =
             ("latency-tracking-info-percentiles", Percentiles, "50 99 99.9");
         /// The level of the log, by Redis's name. A node begins with that of `--log-level`.
@@ -106,7 +106,7 @@ settings! {
         /// a write waits for disks and other nodes.
         SLOWLOG_LOG_SLOWER_THAN: Option<Duration> =
             ("slowlog-log-slower-than", Time(Micros, -1, i64::MAX), "100000");
-        /// The commands that SLOWLOG keeps.
+        /// The most entries in SLOWLOG.
         SLOWLOG_MAX_LEN: u64 = ("slowlog-max-len", Number(0, 1_000_000), "128");
         /// The step in which a trim with `~` removes entries.
         STREAM_NODE_MAX_ENTRIES: u64 = ("stream-node-max-entries", COUNT, "100");
@@ -119,7 +119,7 @@ settings! {
     OwnFlag {
         /// The zone that the node announces to clients and peers; empty for none.
         AVAILABILITY_ZONE: String = ("availability-zone", Zone, "");
-        /// The memory for the latest changes; 0 for no feed.
+        /// The memory for the feed of CHANGES; 0 for no feed.
         FEED_MEMORY: u64 = ("feed-memory", Bytes, "0");
         /// The time for which the state before a flush is kept. 0 purges the kept states.
         KEEP_FLUSHED: Duration = ("keep-flushed", Time(Seconds, 0, i64::MAX), "3600");
@@ -158,24 +158,24 @@ pub(super) fn declared(origins: &[Origin]) -> impl Iterator<Item = &'static Decl
 }
 
 impl<T> Setting<T> {
-    /// Its name in CONFIG GET.
+    /// The setting's name in CONFIG GET.
     pub const fn name(&self) -> &'static str {
         TABLE[self.row].0
     }
 
-    /// Its default, as CONFIG GET shows it.
+    /// The setting's default, as CONFIG GET shows it.
     pub const fn default_text(&self) -> &'static str {
         TABLE[self.row].2
     }
 
-    /// True if it is among these changes.
+    /// True if `changes` set this setting.
     pub fn is_in(&self, changes: &[(&str, String)]) -> bool {
         changes.iter().any(|(name, _)| *name == self.name())
     }
 }
 
 impl<T: SettingValue> Setting<T> {
-    /// Its value among these changes.
+    /// The value that `changes` give this setting, if any.
     pub fn changed(&self, changes: &[(&str, String)]) -> Option<T> {
         let (_, text) = changes.iter().rfind(|(name, _)| *name == self.name())?;
         Some(T::of(self.row, TABLE[self.row].1.number(text), || text.clone()))
@@ -193,7 +193,7 @@ pub enum ClientLimit {
 
 /// A type in which settings are read.
 pub trait SettingValue {
-    /// The value of the setting in this row, from its number or its text. The text costs a lock.
+    /// Converts the setting in `row` from its number or its text. Calling `text` takes a lock.
     fn of(row: usize, number: i64, text: impl FnOnce() -> String) -> Self;
 }
 
@@ -240,7 +240,7 @@ impl SettingValue for ClientLimit {
     }
 }
 
-/// As in Redis, -1 turns such a setting off.
+/// As in Redis, -1 turns an optional setting off.
 impl<T: SettingValue> SettingValue for Option<T> {
     #[inline]
     fn of(row: usize, number: i64, text: impl FnOnce() -> String) -> Option<T> {

@@ -1,19 +1,22 @@
-//! The values that settings take, and their validation for a start and for CONFIG SET.
+//! The types of settings, such as yes/no, a number or a size.
+//!
+//! A value from a flag or from CONFIG SET is checked against its type, and converted to the
+//! canonical text that CONFIG GET returns. The errors are those of Redis.
 
 use nodesync_base::types::parse_integer;
 use nodesync_base::types::units::{Kilo, TimeUnit, parse_size, parse_time, split_unit};
 
 use super::event_classes::EventClasses;
 
-/// The longest name of a zone, in bytes: that of a label's value in Kubernetes.
+/// The longest name of a zone, in bytes. It is the limit on a label's value in Kubernetes.
 const ZONE_BYTES_MAX: usize = 63;
 
 /// The values that a setting takes.
 pub(super) enum Kind {
     YesNo,
-    /// An integer between these two.
+    /// An integer from the first bound to the second, both included.
     Number(i64, i64),
-    /// Such an integer in this unit, or a time with another unit.
+    /// A bounded integer in this unit, or a time with an explicit unit.
     Time(TimeUnit, i64, i64),
     /// Bytes, with a unit such as `10mb`.
     Bytes,
@@ -34,7 +37,7 @@ use Kind::{Bytes, BytesOrPercent, Events, Number, OneOf, Percentiles, Text, Time
 pub(super) const COUNT: Kind = Number(0, i64::MAX);
 
 impl Kind {
-    /// A canonical value as a number. That of a text only tells whether it is empty.
+    /// A canonical value as a number. For a text, the number only tells whether the text is empty.
     pub fn number(&self, value: &str) -> i64 {
         match self {
             YesNo => i64::from(value == "yes"),
@@ -112,8 +115,9 @@ impl Kind {
     }
 }
 
-/// Checks the name of a zone. It becomes a part of lines of INFO, which clients split at `,`,
-/// `=` and `:`.
+/// Checks the name of an availability zone.
+///
+/// The name appears in lines of INFO, which clients split at `,`, `=` and `:`.
 pub fn zone_name(text: &str) -> Result<String, String> {
     let is_plain = |c: char| c.is_ascii_alphanumeric() || "-_.".contains(c);
     if text.len() > ZONE_BYTES_MAX || !text.chars().all(is_plain) {

@@ -1,4 +1,4 @@
-//! The answers of CLUSTER: NodeSync as a Redis Cluster with one shard for each group.
+//! The replies of CLUSTER, which present NodeSync as a Redis Cluster with one shard per Raft group.
 //!
 //! Every node takes every command, so no client needs slots. But clients of Redis Cluster use these
 //! commands to find the nodes. They send writes to the master of a slot, and may spread reads over
@@ -11,7 +11,7 @@ use nodesync_base::types::{GroupId, NodeId, Rejected};
 use nodesync_commands::table::Reply;
 use sha2::{Digest, Sha256};
 
-/// A question about the shards.
+/// A subcommand of CLUSTER that describes the shards, or a MOVED redirection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ShardQuery {
     /// CLUSTER INFO.
@@ -30,7 +30,7 @@ pub enum ShardQuery {
     Moved(u16),
 }
 
-/// The state of a node, as CLUSTER SHARDS calls it.
+/// The health of a node, as in CLUSTER SHARDS.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Condition {
     /// The node serves clients.
@@ -39,8 +39,8 @@ pub enum Condition {
     Loading,
     /// The node does not answer.
     Fail,
-    /// A node without a majority does not hear it. That may be the fault of either, so clients
-    /// should try it (Redis Cluster: PFAIL).
+    /// The answering node has no majority, and does not hear this node. Either of the two may be at
+    /// fault, so clients should still try this node (Redis Cluster: PFAIL).
     Suspected,
 }
 
@@ -53,15 +53,15 @@ pub struct ShardNode {
     pub host: String,
     /// The port that clients connect to.
     pub port: u16,
-    /// Its state.
+    /// The member's health.
     pub condition: Condition,
-    /// The end of its log.
+    /// The last index of the member's log.
     pub offset: u64,
-    /// The time at which the answering node last heard from it, in milliseconds since 1970.
+    /// When the answering node last heard from the member, in milliseconds since 1970.
     pub heard_ms: u64,
-    /// Its availability zone.
+    /// The member's availability zone.
     pub zone: Option<String>,
-    /// False if it is known to be a standby, or in maintenance.
+    /// False if the member is known to be a standby, or in maintenance.
     pub should_lead: bool,
 }
 
@@ -72,18 +72,18 @@ impl ShardNode {
     }
 }
 
-/// A group, as one node knows it.
+/// A Raft group, as one node knows it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Shard {
-    /// Its number.
+    /// The group's id.
     pub group: GroupId,
-    /// The slots that it owns.
+    /// The hash slots that the group owns.
     pub slots: SlotSet,
     /// The node that clients send their writes to.
     pub master: NodeId,
     /// The term in a cluster of one group, else the latest epoch of the group's slots.
     pub epoch: u64,
-    /// True if it serves strong commands.
+    /// True if the group serves strongly consistent commands.
     pub is_ok: bool,
     /// All members by id.
     pub nodes: Vec<ShardNode>,
@@ -103,18 +103,19 @@ pub struct Topology {
 }
 
 impl Topology {
-    /// The answer to a question.
-    pub fn answer(&self, question: ShardQuery) -> Reply {
+    /// The reply to a subcommand of CLUSTER.
+    pub fn answer(&self, query: ShardQuery) -> Reply {
         let shards = self.shards.iter();
-        match question {
+        match query {
             ShardQuery::Info => Reply::Verbatim(self.info()),
             ShardQuery::Nodes => {
-                let nodes = shards.flat_map(|it| it.nodes.iter().map(move |node| (it, node)));
+                let nodes =
+                    shards.flat_map(|shard| shard.nodes.iter().map(move |node| (shard, node)));
                 Reply::Verbatim(nodes.map(|(shard, node)| self.line(shard, node)).collect())
             }
             ShardQuery::Slots => self.slots(),
             ShardQuery::Moved(slot) => self.moved(slot),
-            ShardQuery::Shards => Reply::Array(shards.map(|it| self.describe(it)).collect()),
+            ShardQuery::Shards => Reply::Array(shards.map(|shard| self.describe(shard)).collect()),
             ShardQuery::OwnName => Reply::text(self.name(self.own_group, Some(self.own))),
             ShardQuery::ShardName => Reply::text(self.name(self.own_group, None)),
         }
@@ -152,7 +153,7 @@ impl Topology {
             ("cluster_size", &shards.clone().filter(|it| !it.slots.is_empty()).count()),
             ("cluster_current_epoch", &shards.map(|it| it.epoch).max().unwrap_or(0)),
             ("cluster_my_epoch", &own.map_or(0, |own| own.epoch)),
-            // There is no cluster bus as in Redis.
+            // NodeSync has no cluster bus.
             ("cluster_stats_messages_sent", &0),
             ("cluster_stats_messages_received", &0),
             ("total_cluster_links_buffer_limit_exceeded", &0),
@@ -203,8 +204,8 @@ impl Topology {
     fn servers(&self, shard: &Shard) -> Vec<Reply> {
         let (masters, replicas): (Vec<_>, Vec<_>) =
             shard.nodes.iter().partition(|node| node.id == shard.master);
-        // Clients replace their list of nodes by this one. Without the suspected nodes, a client
-        // that has asked a node without a majority would never find the majority.
+        // Clients replace their list of nodes with this reply. Without the suspected nodes, a
+        // client that has asked a node in a minority would never find the majority.
         let may_serve =
             |node: &&ShardNode| matches!(node.condition, Condition::Online | Condition::Suspected);
         let replicas = replicas.into_iter().filter(may_serve);
@@ -247,8 +248,10 @@ impl Topology {
     }
 }
 
-/// The name of a node or of a shard: 40 hexadecimal digits, computed from the cluster's name,
-/// the group and the node's id. So all nodes agree on it, also after a restart.
+/// The Redis Cluster id of a node, or of the shard if `node` is `None`: 40 hexadecimal digits.
+///
+/// The id is a hash of the cluster's name, the group and the node's id. So all nodes agree on it,
+/// also after a restart.
 pub(super) fn node_name(cluster: &str, group: GroupId, node: Option<NodeId>) -> String {
     let node = node.map_or("shard".into(), |node| node.to_string());
     // The first group keeps the names that clients knew before a second group came.

@@ -1,5 +1,5 @@
-//! The keys of calls and the access to them, against the answers of Redis 8.8 (for DELIFEQ, those
-//! of Valkey 9.1).
+//! Compares each command's keys and access flags with the answers of Redis 8.8 (for DELIFEQ, of
+//! Valkey 9.1).
 
 use nodesync_base::types::{Database, Level};
 use nodesync_commands::table::{Span, counted, key, keys_from, range};
@@ -106,7 +106,7 @@ fn the_flags_write_and_readonly_follow_the_command() {
     ];
     let others = || others.into_iter().chain(["KEYRANGE - +"]).chain(of_indexes);
     let calls = answers().map(|(call, _)| call).chain(others());
-    // The name of the command, and whether the store gets a write.
+    // Returns the name of the command, and whether it parses as a write.
     let parse = |args: Args<'_>| {
         let spec = lookup(TABLE, args.at(0))?.named(args);
         let Handler::Store(parse) = spec.handler else { return None };
@@ -122,7 +122,7 @@ fn the_flags_write_and_readonly_follow_the_command() {
                 != (writes.contains(&true), !writes.contains(&true))
     };
     let names: Vec<_> = all(TABLE).filter(differs).map(|spec| spec.name).collect();
-    // RESTORE gets no value that it takes.
+    // The sample calls of RESTORE have no valid payload, so they do not parse as writes.
     assert_eq!(names, ["restore", "restore-asking"]);
 }
 

@@ -1,4 +1,4 @@
-//! Rows of the family ACL.
+//! The command table's rows for the subcommands of ACL. `command/acl.rs` has their handlers.
 
 use nodesync_commands::table::spec;
 

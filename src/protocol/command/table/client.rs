@@ -1,4 +1,4 @@
-//! Rows of the family CLIENT.
+//! The command table's rows for the subcommands of CLIENT.
 
 use nodesync_commands::table::spec;
 

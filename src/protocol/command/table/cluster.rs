@@ -1,4 +1,5 @@
-//! Rows of the commands on the cluster.
+//! The command table's rows for commands about the cluster: Redis's CLUSTER, and NodeSync's own
+//! MEMBER (Raft membership), SLOTS (moving hash slots between groups), LEADER and NODES.
 
 use nodesync_commands::table::{ShownKeys, spec};
 
@@ -9,10 +10,10 @@ use crate::command::{catalog as cat, connection as con, member, slots};
 use crate::server::shard::ShardQuery;
 use Handler::{Catalog, Session};
 
-/// The handler of a question about the shard.
+/// The handler that submits a [`ShardQuery`] to the node.
 macro_rules! shard {
-    ($question:ident) => {
-        Session(|_, _| con::ask(NodeRequest::Shard(ShardQuery::$question)))
+    ($query:ident) => {
+        Session(|_, _| con::ask(NodeRequest::Shard(ShardQuery::$query)))
     };
 }
 

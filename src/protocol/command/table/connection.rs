@@ -1,4 +1,4 @@
-//! Rows of the commands on the connection itself.
+//! The command table's rows for commands about the connection itself, such as AUTH, HELLO and PING.
 
 use nodesync_commands::table::spec;
 

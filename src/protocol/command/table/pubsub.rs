@@ -1,4 +1,4 @@
-//! Rows of the commands on channels.
+//! The command table's rows for Pub/Sub, and for CHANGES, the feed of changed keys.
 
 use nodesync_commands::table::{Begin, Channels, OptionValue, ShownKeys, key, keys_from, spec};
 

@@ -1,4 +1,4 @@
-//! Rows of the commands on scripts and functions.
+//! The command table's rows for Lua scripts (EVAL, SCRIPT) and functions (FCALL, FUNCTION).
 
 use nodesync_commands::table::{KeySpec, counted, spec};
 

@@ -1,7 +1,8 @@
-//! Rows of the family SENTINEL.
+//! The command table's rows for SENTINEL, by which clients of Redis Sentinel find the leader.
 //!
-//! In Redis all of them are `admin`, because a sentinel has its own users. Here applications share
-//! their user between discovery and data, and `-@dangerous` must not take discovery from them.
+//! In Redis all these subcommands are `admin`, because a sentinel has its own users. Here an
+//! application has one user for discovery and data, and `-@dangerous` must not take discovery from
+//! it.
 
 use nodesync_commands::table::spec;
 
@@ -11,10 +12,10 @@ use crate::command::{catalog as cat, sentinel};
 use crate::server::sentinel::SentinelQuery;
 use Handler::{Catalog, Session};
 
-/// The handler of a question that names the master.
+/// The handler of a subcommand whose argument is the master's name.
 macro_rules! by_name {
-    ($question:ident) => {
-        Session(|args, conn| sentinel::ask_by_name(args, conn, SentinelQuery::$question))
+    ($query:ident) => {
+        Session(|args, conn| sentinel::ask_by_name(args, conn, SentinelQuery::$query))
     };
 }
 

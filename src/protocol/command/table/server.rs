@@ -1,4 +1,5 @@
-//! Rows of the commands on the node.
+//! The command table's rows for commands about the node as a whole, such as INFO, SAVE and
+//! REPLICAOF.
 
 use nodesync_commands::table::{ShownKeys, spec};
 

@@ -1,4 +1,5 @@
-//! Rows of the families COMMAND, COMMANDLOG, CONFIG, HOTKEYS, LATENCY, MEMORY, MODULE and SLOWLOG.
+//! The command table's rows for the subcommands of COMMAND, COMMANDLOG, CONFIG, HOTKEYS, LATENCY,
+//! MEMORY, MODULE and SLOWLOG.
 
 use nodesync_commands::table::{ShownKeys, spec};
 

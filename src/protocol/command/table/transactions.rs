@@ -1,4 +1,5 @@
-//! Rows of the commands around a transaction.
+//! The command table's rows for MULTI, EXEC, DISCARD, WATCH and UNWATCH. The connection handles
+//! these commands itself, so a row only names its command.
 
 use nodesync_commands::table::{keys_from, spec};
 
