@@ -27,7 +27,7 @@ use nodesync_commands::table::{
 use nodesync_commands::{Command, Dump, LengthLimits, NodeSettings, Query};
 
 pub use self::restore::SHORT_OF_MEMORY;
-use crate::admission::databases::{RequestContext, direct};
+use crate::admission::databases::{RequestContext, qualify_keys};
 use crate::command::{self, BlockingPop, CommandSpec, Denied, Handler};
 use crate::connection::state::ConnState;
 use crate::framing::Protocol;
@@ -65,7 +65,7 @@ impl Refused<'_> {
             Refused::Denied(spec, denied) => {
                 let user = conn.profile.user.name();
                 if is_final {
-                    conn.note_refusal(denied.reason, denied.object, user.as_bytes());
+                    conn.log_denial(denied.reason, denied.object, user.as_bytes());
                     command::audit_denial(conn, spec, denied);
                 }
                 Reply::error(format!("NOPERM {}", denied.text(user, false)))
@@ -140,7 +140,7 @@ pub fn admit_as<'a>(
     {
         return Err(Reply::Unserved(reason.into()).into());
     }
-    command::check_listener(conn, call.spec)?;
+    command::check_subscriber_mode(conn, call.spec)?;
     let limits = &conn.server_info.limits;
     check_keys(&call, limits)?;
     if call.args.end() > limits.value_bytes_max {
@@ -390,7 +390,7 @@ pub fn read_in<'a>(
     };
     let mut parsed = read_within(parse, args, context.limits, context.log);
     if let Ok(ParsedCommand { command, .. }) = &mut parsed
-        && let Err(reply) = direct(command, spec, args, context, names)
+        && let Err(reply) = qualify_keys(command, spec, args, context, names)
     {
         parsed = Err(reply);
     }
@@ -420,7 +420,8 @@ pub fn read_within<'a>(
 fn fit(parsed: &mut ParsedCommand<'_>, limits: &Limits, log: Level) -> Result<(), Reply> {
     let ParsedCommand { command, shape } = parsed;
     if log < Level::NEWEST {
-        let is_dump = matches!(command, Command::QueryCollection(read) if matches!(read.query, Query::Dump(_)));
+        let is_dump =
+            matches!(command, Command::QueryCollection(it) if matches!(it.query, Query::Dump(_)));
         if is_dump && !log.rules().has_rdb_payloads {
             *shape = Dump::OWN_PAYLOAD;
         }

@@ -70,15 +70,15 @@ impl Profile {
             return false;
         }
         let [channels, patterns, shards, monitors] = self.topics;
-        channels > 0 && !keeps_channels(&user, former, row("subscribe"))
-            || patterns > 0 && !keeps_channels(&user, former, row("psubscribe"))
-            || shards > 0 && !keeps_channels(&user, former, row("ssubscribe"))
+        channels > 0 && !keeps_channels(&user, former, command_spec("subscribe"))
+            || patterns > 0 && !keeps_channels(&user, former, command_spec("psubscribe"))
+            || shards > 0 && !keeps_channels(&user, former, command_spec("ssubscribe"))
             || monitors > 0 && user != *former && !user.is_unlimited()
             || self.redirect.is_some() && !keeps_tracking(&user, former)
     }
 }
 
-fn row(name: &str) -> &'static CommandSpec {
+fn command_spec(name: &str) -> &'static CommandSpec {
     command::find(name.as_bytes()).expect("the table has this command")
 }
 
@@ -98,7 +98,7 @@ fn keeps_channels(user: &User, former: &User, spec: &CommandSpec) -> bool {
 ///
 /// Otherwise the connection closes, which makes the client drop its cache.
 fn keeps_tracking(user: &User, former: &User) -> bool {
-    let spec = row("client").subcommand(b"tracking").expect("the table has this command");
+    let spec = command_spec("client").subcommand(b"tracking").expect("the table has this command");
     let is_kept = |old: &Grants, pattern: &[u8]| {
         user.grants.iter().any(|new| {
             let rights = [new.keys.of_all_names(), new.keys.get(pattern)];

@@ -14,11 +14,11 @@ use nodesync_commands::table::{Args, Reply, excerpt, integer, not_an_integer, sy
 use nodesync_commands::{ChangeUser, Command};
 
 use crate::command::catalog::{self, all_categories, is_in};
-use crate::command::connection::{ask, now};
+use crate::command::connection::{reply_now, submit};
 use crate::command::missing::is_missing;
 use crate::command::node_request::NodeRequest;
 use crate::command::rights::{check, check_indexes};
-use crate::command::spec::{CommandSpec, Handled, Handler, WITH_WORDS};
+use crate::command::spec::{CommandSpec, Handler, HandlerResult, WITH_WORDS};
 use crate::connection::state::ConnState;
 use crate::server::setting;
 
@@ -31,15 +31,15 @@ const LOG_COUNT: usize = 10;
 const PASSWORD_BITS_MAX: i64 = 4096;
 
 /// `ACL WHOAMI`
-pub fn whoami(_: Args<'_>, conn: &mut ConnState, _: Table) -> Handled {
-    now(Reply::text(conn.profile.user.name().to_owned()))
+pub fn whoami(_: Args<'_>, conn: &mut ConnState, _: Table) -> HandlerResult {
+    reply_now(Reply::text(conn.profile.user.name().to_owned()))
 }
 
 /// `ACL CAT [category]`
-pub fn cat(args: Args<'_>, _: &mut ConnState, table: Table) -> Handled {
+pub fn cat(args: Args<'_>, _: &mut ConnState, table: Table) -> HandlerResult {
     let Some(wanted) = args.rest(2).next() else {
         let names = all_categories(table).into_iter().map(|name| Reply::text(&name[1..]));
-        return now(Reply::Array(names.collect()));
+        return reply_now(Reply::Array(names.collect()));
     };
     let category = format!("@{}", excerpt(wanted).to_ascii_lowercase());
     if args.count() > 3 || !all_categories(table).contains(&&*category) {
@@ -48,11 +48,11 @@ pub fn cat(args: Args<'_>, _: &mut ConnState, table: Table) -> Handled {
     // A container such as CLIENT is not a command, unless it can be called without a subcommand.
     let is_called = |spec: &&CommandSpec| spec.family.is_empty() || spec.arity == -1;
     let specs = catalog::all(table).filter(is_called).filter(|spec| is_in(spec, &category));
-    now(Reply::Array(specs.map(|spec| Reply::text(spec.name)).collect()))
+    reply_now(Reply::Array(specs.map(|spec| Reply::text(spec.name)).collect()))
 }
 
 /// `ACL GENPASS [bits]`
-pub fn genpass(args: Args<'_>, _: &mut ConnState, _: Table) -> Handled {
+pub fn genpass(args: Args<'_>, _: &mut ConnState, _: Table) -> HandlerResult {
     let bits = args.rest(2).next().map_or(Some(256), parse_integer).ok_or_else(not_an_integer)?;
     if args.count() > 3 || !(1..=PASSWORD_BITS_MAX).contains(&bits) {
         return Err(Reply::error(
@@ -60,7 +60,7 @@ pub fn genpass(args: Args<'_>, _: &mut ConnState, _: Table) -> Handled {
              positive number up to 4096",
         ));
     }
-    ask(NodeRequest::NewPassword { digits: (bits as usize).div_ceil(4) })
+    submit(NodeRequest::NewPassword { digits: (bits as usize).div_ceil(4) })
 }
 
 /// The user as this node shows it, which may include the node's own password.
@@ -70,19 +70,19 @@ fn shown(conn: &ConnState, users: &Users, name: &str) -> Option<User> {
 }
 
 /// `ACL LIST`
-pub fn list(_: Args<'_>, conn: &mut ConnState, _: Table) -> Handled {
+pub fn list(_: Args<'_>, conn: &mut ConnState, _: Table) -> HandlerResult {
     let users = conn.server_info.access.users.get();
     let line = |(name, _): (&str, Arc<User>)| {
         let rules = shown(conn, &users, name)?.rules();
         Some(Reply::bulk(&[b"user ", name.as_bytes(), b" ", &rules].concat()))
     };
-    now(Reply::Array(users.iter().filter_map(line).collect()))
+    reply_now(Reply::Array(users.iter().filter_map(line).collect()))
 }
 
 /// `ACL USERS`
-pub fn users(_: Args<'_>, conn: &mut ConnState, _: Table) -> Handled {
+pub fn users(_: Args<'_>, conn: &mut ConnState, _: Table) -> HandlerResult {
     let users = conn.server_info.access.users.get();
-    now(Reply::Array(users.iter().map(|(name, _)| Reply::text(name.to_owned())).collect()))
+    reply_now(Reply::Array(users.iter().map(|(name, _)| Reply::text(name.to_owned())).collect()))
 }
 
 fn find(conn: &ConnState, name: &[u8]) -> Option<User> {
@@ -91,8 +91,8 @@ fn find(conn: &ConnState, name: &[u8]) -> Option<User> {
 }
 
 /// `ACL GETUSER name`
-pub fn getuser(args: Args<'_>, conn: &mut ConnState, _: Table) -> Handled {
-    let Some(user) = find(conn, args.at(2)) else { return now(Reply::Null) };
+pub fn getuser(args: Args<'_>, conn: &mut ConnState, _: Table) -> HandlerResult {
+    let Some(user) = find(conn, args.at(2)) else { return reply_now(Reply::Null) };
     let rights = |grants: &Grants| {
         let mut fields = vec![
             ("commands", Reply::text(grants.describe_commands())),
@@ -112,11 +112,11 @@ pub fn getuser(args: Args<'_>, conn: &mut ConnState, _: Table) -> Handled {
     fields.extend(rights(&user.grants[0]));
     let selectors = user.grants[1..].iter().map(|grants| Reply::fields(rights(grants))).collect();
     fields.push(("selectors", Reply::Array(selectors)));
-    now(Reply::fields(fields))
+    reply_now(Reply::fields(fields))
 }
 
 /// Submits changes of users for the log, unless some member is too old to read them.
-fn change(conn: &ConnState, commands: &[Command<'_>]) -> Handled {
+fn change(conn: &ConnState, commands: &[Command<'_>]) -> HandlerResult {
     let mut encoded = Vec::new();
     for command in commands {
         if !conn.may_log(command) {
@@ -127,7 +127,7 @@ fn change(conn: &ConnState, commands: &[Command<'_>]) -> Handled {
         }
         command.encode(&mut encoded);
     }
-    ask(NodeRequest::ChangeUsers(encoded.into()))
+    submit(NodeRequest::ChangeUsers(encoded.into()))
 }
 
 /// Reserves the memory for building a user from these rules.
@@ -149,7 +149,7 @@ fn reserve_for_rules(args: Args<'_>, conn: &ConnState) -> Result<Reserved, Reply
 }
 
 /// `ACL SETUSER name [rule …]`
-pub fn setuser(args: Args<'_>, conn: &mut ConnState, table: Table) -> Handled {
+pub fn setuser(args: Args<'_>, conn: &mut ConnState, table: Table) -> HandlerResult {
     let name = std::str::from_utf8(args.at(2)).ok().filter(|name| is_user_name(name));
     let no_name = || Reply::error("ERR Usernames can't contain spaces or null characters");
     let name = name.ok_or_else(no_name)?;
@@ -163,7 +163,7 @@ pub fn setuser(args: Args<'_>, conn: &mut ConnState, table: Table) -> Handled {
         };
         Reply::error(format!("ERR Error in ACL SETUSER modifier '{word}': {reason}"))
     };
-    // Only nodes generate rules that remove a node's own password; clients may not send them.
+    // The form `!digest@node` is internal: only a node may make it, not a client.
     if let Some(place) = words.iter().position(|word| is_removal_at_node(word)) {
         return Err(bad(place, &RuleError::Digest));
     }
@@ -171,7 +171,8 @@ pub fn setuser(args: Args<'_>, conn: &mut ConnState, table: Table) -> Handled {
     let node = conn.server_info.password_digest();
     let has_node_password = users.get(name).is_some_and(|user| user.has_node_password)
         || words.iter().any(|word| word.eq_ignore_ascii_case(b"nodepass"));
-    // During an upgrade, a node with a password logs the plain rule, and its password stays valid.
+    // Older nodes do not know that form. During an upgrade, a node with a password logs the plain
+    // rule, and keeps its password.
     let is_at_node =
         has_node_password && (node.is_none() || conn.node.level.rules().has_node_password_rules);
     let logged = |word| match hashed_rule(word) {
@@ -190,7 +191,7 @@ pub fn setuser(args: Args<'_>, conn: &mut ConnState, table: Table) -> Handled {
     change_user(conn, name, &to_log)
 }
 
-fn change_user(conn: &ConnState, name: &str, rules: &[Vec<u8>]) -> Handled {
+fn change_user(conn: &ConnState, name: &str, rules: &[Vec<u8>]) -> HandlerResult {
     let by = conn.profile.user.name().as_bytes();
     let rules = Some(rules.iter().map(Vec::as_slice).collect());
     change(conn, &[Command::ChangeUser(ChangeUser { by, name: name.as_bytes(), rules })])
@@ -199,7 +200,7 @@ fn change_user(conn: &ConnState, name: &str, rules: &[Vec<u8>]) -> Handled {
 /// `CONFIG SET requirepass password`: sets the only password of the user `default`, on all nodes.
 ///
 /// As in Redis, an empty password allows any password.
-pub fn set_password(password: &[u8], conn: &ConnState) -> Handled {
+pub fn set_password(password: &[u8], conn: &ConnState) -> HandlerResult {
     let digest = hashed_rule(&[b">", password].concat()).into_owned();
     let rules: Vec<&[u8]> =
         if password.is_empty() { vec![b"nopass"] } else { vec![b"resetpass", &digest] };
@@ -252,7 +253,7 @@ pub fn names_are_known(rule: &[u8], table: Table) -> bool {
 }
 
 /// `ACL DELUSER name …`
-pub fn deluser(args: Args<'_>, conn: &mut ConnState, _: Table) -> Handled {
+pub fn deluser(args: Args<'_>, conn: &mut ConnState, _: Table) -> HandlerResult {
     if args.rest(2).any(|name| name == Users::DEFAULT.as_bytes()) {
         return Err(Reply::error("ERR The 'default' user cannot be removed"));
     }
@@ -262,7 +263,7 @@ pub fn deluser(args: Args<'_>, conn: &mut ConnState, _: Table) -> Handled {
 }
 
 /// `ACL DRYRUN name command [argument …]`
-pub fn dryrun(args: Args<'_>, conn: &mut ConnState, table: Table) -> Handled {
+pub fn dryrun(args: Args<'_>, conn: &mut ConnState, table: Table) -> HandlerResult {
     let name = excerpt(args.at(2));
     let user = find(conn, args.at(2));
     let user = user.ok_or_else(|| Reply::error(format!("ERR User '{name}' not found")))?;
@@ -281,19 +282,19 @@ pub fn dryrun(args: Args<'_>, conn: &mut ConnState, table: Table) -> Handled {
         checked = checked.and(check_call(spec.resolve(inner)?, inner));
     }
     match checked {
-        Ok(()) => now(Reply::OK),
-        Err(denied) => now(Reply::text(denied.text(&name, true))),
+        Ok(()) => reply_now(Reply::OK),
+        Err(denied) => reply_now(Reply::text(denied.text(&name, true))),
     }
 }
 
 /// `ACL LOG [count|RESET]`
-pub fn log(args: Args<'_>, conn: &mut ConnState, _: Table) -> Handled {
+pub fn log(args: Args<'_>, conn: &mut ConnState, _: Table) -> HandlerResult {
     let access = &conn.server_info.access;
     let count = match args.count() {
         2 => LOG_COUNT,
         3 if args.is(2, "reset") => {
             access.forget();
-            return now(Reply::OK);
+            return reply_now(Reply::OK);
         }
         3 => {
             let count = integer(args.at(2))?;
@@ -301,15 +302,15 @@ pub fn log(args: Args<'_>, conn: &mut ConnState, _: Table) -> Handled {
         }
         _ => return Err(syntax_error()),
     };
-    now(access.log(count, conn.node.clock))
+    reply_now(access.log(count, conn.node.clock))
 }
 
 /// `ACL LOAD`, `ACL SAVE`
-pub fn use_file(args: Args<'_>, conn: &mut ConnState, _: Table) -> Handled {
+pub fn use_file(args: Args<'_>, conn: &mut ConnState, _: Table) -> HandlerResult {
     if !conn.server_info.config.read(setting::ACLFILE) {
         return Err(Reply::error("ERR there is no ACL file: the users are in the replicated log"));
     }
     // No check of the feature level: a node with an ACL file serves only after the log has taken
     // that file.
-    ask(NodeRequest::AclFile { saves: args.is(1, "save") })
+    submit(NodeRequest::AclFile { saves: args.is(1, "save") })
 }

@@ -78,7 +78,7 @@ fn add_user(line: &[u8], users: &mut Users, file: &mut AclFile) -> Result<(), St
     // count from 1.
     let words = [&b"reset"[..]].into_iter().chain(parts.flat_map(split_rules));
     let rules: Vec<_> = words.map(hashed_rule).collect();
-    // Only nodes generate rules that remove a node's own password; a file may not have them.
+    // The form `!digest@node` is internal: only a node may make it, not a file.
     if let Some(at) = rules.iter().position(|rule| is_removal_at_node(rule)) {
         return Err(format!("rule {at}: {}", RuleError::Digest));
     }

@@ -12,12 +12,12 @@ use nodesync_commands::{Command, SetEvictionPolicy};
 
 use crate::command::acl;
 use crate::command::catalog::matches;
-use crate::command::connection::{ask, now};
+use crate::command::connection::{reply_now, submit};
 use crate::command::member::parse_id;
 use crate::command::node_request::NodeRequest;
-use crate::command::spec::Handled;
+use crate::command::spec::HandlerResult;
 use crate::connection::slow_call::LargePart;
-use crate::connection::state::{ConnState, Replies};
+use crate::connection::state::{ConnState, ReplyMode};
 use crate::connection::topics::Listening;
 use crate::server::parameters::{Changes, POLICY};
 use crate::server::setting;
@@ -27,13 +27,13 @@ fn lower(word: &[u8]) -> String {
 }
 
 /// `MONITOR`
-pub fn monitor(_: Args<'_>, conn: &mut ConnState) -> Handled {
+pub fn monitor(_: Args<'_>, conn: &mut ConnState) -> HandlerResult {
     let (kind, name) = (TopicKind::Commands, Value::from(*b""));
     if !conn.topics.add(kind, &name) {
-        return now(Reply::OK);
+        return reply_now(Reply::OK);
     }
     conn.note_topics();
-    ask(NodeRequest::Listen(
+    submit(NodeRequest::Listen(
         Listening { begins: true, topics: vec![(kind, name)], ..Listening::default() },
         Reply::OK,
     ))
@@ -46,53 +46,53 @@ fn has_dump_file(conn: &ConnState) -> bool {
 }
 
 /// `SAVE`
-pub fn save(_: Args<'_>, conn: &mut ConnState) -> Handled {
+pub fn save(_: Args<'_>, conn: &mut ConnState) -> HandlerResult {
     if has_dump_file(conn) {
-        ask(NodeRequest::Save { waits: true, stops: false })
+        submit(NodeRequest::Save { waits: true, stops: false })
     } else {
-        now(Reply::OK)
+        reply_now(Reply::OK)
     }
 }
 
 /// `BGSAVE [SCHEDULE]`
-pub fn bgsave(args: Args<'_>, conn: &mut ConnState) -> Handled {
+pub fn bgsave(args: Args<'_>, conn: &mut ConnState) -> HandlerResult {
     match args.count() {
         1 => {}
         2 if args.is(1, "schedule") => {}
         _ => return Err(syntax_error()),
     }
     if has_dump_file(conn) {
-        return ask(NodeRequest::Save { waits: false, stops: false });
+        return submit(NodeRequest::Save { waits: false, stops: false });
     }
-    now(Reply::Simple("Background saving started"))
+    reply_now(Reply::Simple("Background saving started"))
 }
 
 /// `BGREWRITEAOF`
-pub fn bgrewriteaof(_: Args<'_>, _: &mut ConnState) -> Handled {
-    ask(NodeRequest::TakeSnapshot)
+pub fn bgrewriteaof(_: Args<'_>, _: &mut ConnState) -> HandlerResult {
+    submit(NodeRequest::TakeSnapshot)
 }
 
 /// `LASTSAVE`. Without a dump file it is the present time, because every write is saved.
-pub fn lastsave(_: Args<'_>, conn: &mut ConnState) -> Handled {
+pub fn lastsave(_: Args<'_>, conn: &mut ConnState) -> HandlerResult {
     if has_dump_file(conn) {
-        return ask(NodeRequest::LastSave);
+        return submit(NodeRequest::LastSave);
     }
-    now(Reply::Integer((conn.node.clock.0 / 1000) as i64))
+    reply_now(Reply::Integer((conn.node.clock.0 / 1000) as i64))
 }
 
 /// `BACKUP [CLUSTER|READ]`
-pub fn backup(args: Args<'_>, _: &mut ConnState) -> Handled {
+pub fn backup(args: Args<'_>, _: &mut ConnState) -> HandlerResult {
     match args.count() {
-        1 => ask(NodeRequest::Backup),
-        2 if args.is(1, "cluster") => ask(NodeRequest::BackupCluster),
-        2 if args.is(1, "read") => ask(NodeRequest::BackupRead),
+        1 => submit(NodeRequest::Backup),
+        2 if args.is(1, "cluster") => submit(NodeRequest::BackupCluster),
+        2 if args.is(1, "read") => submit(NodeRequest::BackupRead),
         _ => Err(syntax_error()),
     }
 }
 
 /// `SHUTDOWN [NOSAVE|SAVE] [NOW] [FORCE] [ABORT]`: stops the node in order, with any option. As in
 /// Redis, the connection ends without a reply.
-pub fn shutdown(args: Args<'_>, conn: &mut ConnState) -> Handled {
+pub fn shutdown(args: Args<'_>, conn: &mut ConnState) -> HandlerResult {
     let is_option = |word: &[u8]| {
         ["nosave", "save", "now", "force"]
             .iter()
@@ -104,18 +104,18 @@ pub fn shutdown(args: Args<'_>, conn: &mut ConnState) -> Handled {
     if !args.rest(1).all(is_option) {
         return Err(syntax_error());
     }
-    (conn.replies, conn.closing) = (Replies::Off, true);
+    (conn.replies, conn.closing) = (ReplyMode::Off, true);
     if has_dump_file(conn) && args.rest(1).any(|word| word.eq_ignore_ascii_case(b"save")) {
-        return ask(NodeRequest::Save { waits: true, stops: true });
+        return submit(NodeRequest::Save { waits: true, stops: true });
     }
-    ask(NodeRequest::Stop)
+    submit(NodeRequest::Stop)
 }
 
 /// `CONFIG GET pattern …`: a setting that matches several patterns is returned once.
-pub fn config_get(args: Args<'_>, conn: &mut ConnState) -> Handled {
+pub fn config_get(args: Args<'_>, conn: &mut ConnState) -> HandlerResult {
     let is_wanted = |name: &str| args.rest(2).any(|pattern| matches(pattern, name.as_bytes()));
     let config = &conn.server_info.config;
-    now(Reply::fields(config.list(is_wanted).into_iter().map(|(name, value)| match name {
+    reply_now(Reply::fields(config.list(is_wanted).into_iter().map(|(name, value)| match name {
         // Sidekiq and BullMQ ask whether their own keys are safe.
         POLICY => (name, Reply::text(config.policy(conn.profile.database).name())),
         _ => (name, Reply::text(value)),
@@ -123,7 +123,7 @@ pub fn config_get(args: Args<'_>, conn: &mut ConnState) -> Handled {
 }
 
 /// `CONFIG SET name value …`: all of them or none.
-pub fn config_set(args: Args<'_>, conn: &mut ConnState) -> Handled {
+pub fn config_set(args: Args<'_>, conn: &mut ConnState) -> HandlerResult {
     if !args.count().is_multiple_of(2) {
         return Err(syntax_error());
     }
@@ -157,7 +157,7 @@ pub fn config_set(args: Args<'_>, conn: &mut ConnState) -> Handled {
     }
     match policy {
         Some(value) => set_policy(value, changes, conn),
-        None => ask(NodeRequest::Configure(changes)),
+        None => submit(NodeRequest::Configure(changes)),
     }
 }
 
@@ -168,7 +168,7 @@ fn policy_error(reason: impl std::fmt::Display) -> Reply {
 }
 
 /// Submits a new eviction policy for the log, together with the `others` changes of this node.
-fn set_policy(value: &[u8], others: Changes, conn: &ConnState) -> Handled {
+fn set_policy(value: &[u8], others: Changes, conn: &ConnState) -> HandlerResult {
     let change: PolicyChange = String::from_utf8_lossy(value).parse().map_err(policy_error)?;
     change.check_databases(conn.server_info.limits.databases).map_err(policy_error)?;
     let evicts = change.evicts();
@@ -180,46 +180,46 @@ fn set_policy(value: &[u8], others: Changes, conn: &ConnState) -> Handled {
             ));
         }
         // Nothing is evicted at this level anyway.
-        return ask(NodeRequest::Configure(others));
+        return submit(NodeRequest::Configure(others));
     }
     // The node may still refuse `maxclients`, and the policy could then not be reverted.
     if evicts && others.iter().any(|(name, _)| *name == "maxclients") {
         return Err(policy_error("it holds for the whole cluster: set it apart from maxclients"));
     }
     let others = Box::new(conn.server_info.config.beside_policy(others));
-    ask(NodeRequest::ChangePolicy { command: command.to_vec().into(), others })
+    submit(NodeRequest::ChangePolicy { command: command.to_vec().into(), others })
 }
 
 /// `CONFIG REWRITE`: refused, because a node never writes its settings. The error begins like
 /// Redis's.
-pub fn config_rewrite(_: Args<'_>, _: &mut ConnState) -> Handled {
+pub fn config_rewrite(_: Args<'_>, _: &mut ConnState) -> HandlerResult {
     Err(Reply::error("ERR The server is running without a config file that it may write"))
 }
 
 /// `CONFIG RESETSTAT`
-pub fn config_resetstat(_: Args<'_>, _: &mut ConnState) -> Handled {
-    ask(NodeRequest::ResetStatistics)
+pub fn config_resetstat(_: Args<'_>, _: &mut ConnState) -> HandlerResult {
+    submit(NodeRequest::ResetStatistics)
 }
 
 /// `SLOWLOG GET [count]`; -1 stands for all.
-pub fn slowlog_get(args: Args<'_>, _: &mut ConnState) -> Handled {
-    ask(NodeRequest::SlowLog { count: slow_count(args)?, stages: false })
+pub fn slowlog_get(args: Args<'_>, _: &mut ConnState) -> HandlerResult {
+    submit(NodeRequest::SlowLog { count: slow_count(args)?, stages: false })
 }
 
 /// `SLOWLOG STAGES [count]`: a command of its own, because clients expect exactly the six fields of
 /// `SLOWLOG GET`.
-pub fn slowlog_stages(args: Args<'_>, _: &mut ConnState) -> Handled {
-    ask(NodeRequest::SlowLog { count: slow_count(args)?, stages: true })
+pub fn slowlog_stages(args: Args<'_>, _: &mut ConnState) -> HandlerResult {
+    submit(NodeRequest::SlowLog { count: slow_count(args)?, stages: true })
 }
 
 /// `SLOWLOG EXECUTION [count]`
-pub fn slowlog_execution(args: Args<'_>, _: &mut ConnState) -> Handled {
-    ask(NodeRequest::SlowExecutions(slow_count(args)?))
+pub fn slowlog_execution(args: Args<'_>, _: &mut ConnState) -> HandlerResult {
+    submit(NodeRequest::SlowExecutions(slow_count(args)?))
 }
 
 /// `SLOWLOG TRANSACTIONS [count]`
-pub fn slowlog_transactions(args: Args<'_>, _: &mut ConnState) -> Handled {
-    ask(NodeRequest::SlowTransactions(slow_count(args)?))
+pub fn slowlog_transactions(args: Args<'_>, _: &mut ConnState) -> HandlerResult {
+    submit(NodeRequest::SlowTransactions(slow_count(args)?))
 }
 
 fn slow_count(args: Args<'_>) -> Result<usize, Reply> {
@@ -238,20 +238,20 @@ fn entry_count(word: &[u8]) -> Result<usize, Reply> {
 }
 
 /// `COMMANDLOG GET count type` (Valkey 8.1)
-pub fn commandlog_get(args: Args<'_>, _: &mut ConnState) -> Handled {
+pub fn commandlog_get(args: Args<'_>, _: &mut ConnState) -> HandlerResult {
     let count = entry_count(args.at(2))?;
     let slow = NodeRequest::SlowLog { count, stages: false };
-    ask(log_type(args.at(3))?.map_or(slow, |part| NodeRequest::LargeLog(part, count)))
+    submit(log_type(args.at(3))?.map_or(slow, |part| NodeRequest::LargeLog(part, count)))
 }
 
 /// `COMMANDLOG LEN type`
-pub fn commandlog_len(args: Args<'_>, _: &mut ConnState) -> Handled {
-    ask(log_type(args.at(2))?.map_or(NodeRequest::SlowLogLen, NodeRequest::LargeLogLen))
+pub fn commandlog_len(args: Args<'_>, _: &mut ConnState) -> HandlerResult {
+    submit(log_type(args.at(2))?.map_or(NodeRequest::SlowLogLen, NodeRequest::LargeLogLen))
 }
 
 /// `COMMANDLOG RESET type`
-pub fn commandlog_reset(args: Args<'_>, _: &mut ConnState) -> Handled {
-    ask(log_type(args.at(2))?.map_or(NodeRequest::ResetSlowLog, NodeRequest::ResetLargeLog))
+pub fn commandlog_reset(args: Args<'_>, _: &mut ConnState) -> HandlerResult {
+    submit(log_type(args.at(2))?.map_or(NodeRequest::ResetSlowLog, NodeRequest::ResetLargeLog))
 }
 
 /// Parses the name of a log of COMMANDLOG. `None` stands for the slow log.
@@ -267,70 +267,70 @@ fn log_type(word: &[u8]) -> Result<Option<LargePart>, Reply> {
 }
 
 /// `SLOWLOG LEN`
-pub fn slowlog_len(_: Args<'_>, _: &mut ConnState) -> Handled {
-    ask(NodeRequest::SlowLogLen)
+pub fn slowlog_len(_: Args<'_>, _: &mut ConnState) -> HandlerResult {
+    submit(NodeRequest::SlowLogLen)
 }
 
 /// `SLOWLOG RESET`
-pub fn slowlog_reset(_: Args<'_>, _: &mut ConnState) -> Handled {
-    ask(NodeRequest::ResetSlowLog)
+pub fn slowlog_reset(_: Args<'_>, _: &mut ConnState) -> HandlerResult {
+    submit(NodeRequest::ResetSlowLog)
 }
 
 /// `LATENCY HISTOGRAM [command …]`
-pub fn latency_histogram(args: Args<'_>, _: &mut ConnState) -> Handled {
-    ask(NodeRequest::LatencyHistogram { names: args.rest(2).map(lower).collect() })
+pub fn latency_histogram(args: Args<'_>, _: &mut ConnState) -> HandlerResult {
+    submit(NodeRequest::LatencyHistogram { names: args.rest(2).map(lower).collect() })
 }
 
 /// `LATENCY LATEST`
-pub fn latency_latest(_: Args<'_>, _: &mut ConnState) -> Handled {
-    ask(NodeRequest::LatencyLatest)
+pub fn latency_latest(_: Args<'_>, _: &mut ConnState) -> HandlerResult {
+    submit(NodeRequest::LatencyLatest)
 }
 
 /// `LATENCY HISTORY event`
-pub fn latency_history(args: Args<'_>, _: &mut ConnState) -> Handled {
-    ask(NodeRequest::LatencyHistory { event: lower(args.at(2)) })
+pub fn latency_history(args: Args<'_>, _: &mut ConnState) -> HandlerResult {
+    submit(NodeRequest::LatencyHistory { event: lower(args.at(2)) })
 }
 
 /// `LATENCY RESET [event …]`
-pub fn latency_reset(args: Args<'_>, _: &mut ConnState) -> Handled {
-    ask(NodeRequest::ResetLatency { events: args.rest(2).map(lower).collect() })
+pub fn latency_reset(args: Args<'_>, _: &mut ConnState) -> HandlerResult {
+    submit(NodeRequest::ResetLatency { events: args.rest(2).map(lower).collect() })
 }
 
 /// `LATENCY DOCTOR`
-pub fn latency_doctor(_: Args<'_>, _: &mut ConnState) -> Handled {
-    ask(NodeRequest::LatencyDoctor)
+pub fn latency_doctor(_: Args<'_>, _: &mut ConnState) -> HandlerResult {
+    submit(NodeRequest::LatencyDoctor)
 }
 
 /// `PFSELFTEST`
-pub fn pfselftest(_: Args<'_>, conn: &mut ConnState) -> Handled {
+pub fn pfselftest(_: Args<'_>, conn: &mut ConnState) -> HandlerResult {
     /// The self-test allocates all its elements first.
     const ELEMENTS_BYTES: usize = 1_200_000;
     let _scratch = conn.count_scratch(ELEMENTS_BYTES);
     if !nodesync_base::values::hyperloglog::passes_self_test() {
         return Err(Reply::error("TESTFAILED the encodings disagree, or the error is too large"));
     }
-    now(Reply::OK)
+    reply_now(Reply::OK)
 }
 
 /// `MEMORY STATS`
-pub fn memory_stats(_: Args<'_>, _: &mut ConnState) -> Handled {
-    ask(NodeRequest::MemoryStats)
+pub fn memory_stats(_: Args<'_>, _: &mut ConnState) -> HandlerResult {
+    submit(NodeRequest::MemoryStats)
 }
 
 /// `MEMORY DOCTOR`
-pub fn memory_doctor(_: Args<'_>, _: &mut ConnState) -> Handled {
-    ask(NodeRequest::MemoryDoctor)
+pub fn memory_doctor(_: Args<'_>, _: &mut ConnState) -> HandlerResult {
+    submit(NodeRequest::MemoryDoctor)
 }
 
 /// `MEMORY PURGE`. A cycle of defragmentation may take minutes, so the reply does not wait for it.
-pub fn memory_purge(_: Args<'_>, conn: &mut ConnState) -> Handled {
+pub fn memory_purge(_: Args<'_>, conn: &mut ConnState) -> HandlerResult {
     conn.server_info.purge_request.set();
-    now(Reply::OK)
+    reply_now(Reply::OK)
 }
 
 /// `MEMORY MALLOC-STATS`
-pub fn memory_malloc_stats(_: Args<'_>, _: &mut ConnState) -> Handled {
-    now(Reply::text("Stats not supported for the current allocator"))
+pub fn memory_malloc_stats(_: Args<'_>, _: &mut ConnState) -> HandlerResult {
+    reply_now(Reply::text("Stats not supported for the current allocator"))
 }
 
 /// The longest DEBUG SLEEP.
@@ -338,12 +338,12 @@ const SLEEP_MAX: Duration = Duration::from_secs(3600);
 
 /// `DEBUG SLEEP seconds` delays only this client. `DEBUG ERROR text` is for the tests of clients.
 /// `DEBUG LINK CUT|HEAL [id]` disconnects nodes that run with `--lab yes`.
-pub fn debug(args: Args<'_>, conn: &mut ConnState) -> Handled {
+pub fn debug(args: Args<'_>, conn: &mut ConnState) -> HandlerResult {
     if args.count() == 3 && args.is(1, "sleep") {
         let seconds = std::str::from_utf8(args.at(2)).ok().and_then(|text| text.parse().ok());
         let pause = seconds.and_then(|seconds: f64| Duration::try_from_secs_f64(seconds).ok());
         conn.pause = Some(pause.unwrap_or_default().min(SLEEP_MAX));
-        return now(Reply::OK);
+        return reply_now(Reply::OK);
     }
     if args.count() == 3 && args.is(1, "error") {
         // A line break would end the reply.
@@ -356,7 +356,7 @@ pub fn debug(args: Args<'_>, conn: &mut ConnState) -> Handled {
             return Err(syntax_error());
         }
         let peer = args.rest(3).next().map(parse_id).transpose()?;
-        return ask(NodeRequest::Links { peer, are_cut });
+        return submit(NodeRequest::Links { peer, are_cut });
     }
     if args.count() == 2 && args.is(1, "help") {
         let lines = [
@@ -370,22 +370,22 @@ pub fn debug(args: Args<'_>, conn: &mut ConnState) -> Handled {
             "HELP",
             "    Prints this help.",
         ];
-        return now(Reply::Array(lines.map(Reply::Simple).into()));
+        return reply_now(Reply::Array(lines.map(Reply::Simple).into()));
     }
     if args.count() == 3 && args.is(1, "set-active-expire") {
         // Expiry cannot be switched off, because it is a part of the log.
-        return now(Reply::OK);
+        return reply_now(Reply::OK);
     }
     Err(misused(args))
 }
 
 /// `LOLWUT [VERSION version]`
-pub fn lolwut(args: Args<'_>, conn: &mut ConnState) -> Handled {
+pub fn lolwut(args: Args<'_>, conn: &mut ConnState) -> HandlerResult {
     if args.count() > 2 && args.is(1, "version") {
         integer(args.at(2))?;
     }
     let version = &conn.server_info.version;
-    now(Reply::Verbatim(format!(
+    reply_now(Reply::Verbatim(format!(
         "  o---o\n / \\ / \\\no---o---o   any two know what the third forgot\n\n\
          Redis ver. {version}\n"
     )))

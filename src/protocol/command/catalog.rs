@@ -16,7 +16,7 @@ use crate::command::tips::tips;
 type Table = &'static [CommandSpec];
 
 /// The reply; an error is a reply, too.
-type Answer = Result<Reply, Reply>;
+type CatalogResult = Result<Reply, Reply>;
 
 /// The command `name`, or the subcommand, such as `config|get`.
 pub fn lookup(table: Table, name: &[u8]) -> Option<&'static CommandSpec> {
@@ -29,12 +29,12 @@ pub fn all(table: Table) -> impl Iterator<Item = &'static CommandSpec> {
 }
 
 /// `COMMAND`: all commands as `COMMAND INFO` describes them.
-pub fn command(_: Args<'_>, table: Table) -> Answer {
+pub fn command(_: Args<'_>, table: Table) -> CatalogResult {
     Ok(Reply::Array(table.iter().map(description).collect()))
 }
 
 /// `COMMAND COUNT`
-pub fn command_count(_: Args<'_>, table: Table) -> Answer {
+pub fn command_count(_: Args<'_>, table: Table) -> CatalogResult {
     Ok(Reply::Integer(table.len() as i64))
 }
 
@@ -46,7 +46,7 @@ fn check_names(args: Args<'_>) -> Result<(), Reply> {
 }
 
 /// `COMMAND INFO [name …]`; an unknown name gets null in its place.
-pub fn command_info(args: Args<'_>, table: Table) -> Answer {
+pub fn command_info(args: Args<'_>, table: Table) -> CatalogResult {
     check_names(args)?;
     if args.count() == 2 {
         return command(args, table);
@@ -56,7 +56,7 @@ pub fn command_info(args: Args<'_>, table: Table) -> Answer {
 }
 
 /// `COMMAND DOCS [name …]`; skips unknown names.
-pub fn command_docs(args: Args<'_>, table: Table) -> Answer {
+pub fn command_docs(args: Args<'_>, table: Table) -> CatalogResult {
     check_names(args)?;
     let entry = |spec: &'static CommandSpec| (spec.name, docs(spec));
     Ok(match args.count() {
@@ -66,7 +66,7 @@ pub fn command_docs(args: Args<'_>, table: Table) -> Answer {
 }
 
 /// `COMMAND LIST [FILTERBY PATTERN pattern|ACLCAT category|MODULE name]`
-pub fn command_list(args: Args<'_>, table: Table) -> Answer {
+pub fn command_list(args: Args<'_>, table: Table) -> CatalogResult {
     let names = |wanted: &dyn Fn(&CommandSpec) -> bool| {
         let specs = all(table).filter(|spec| wanted(spec));
         Ok(Reply::Array(specs.map(|spec| Reply::text(spec.name)).collect()))
@@ -91,13 +91,13 @@ pub fn command_list(args: Args<'_>, table: Table) -> Answer {
 }
 
 /// `COMMAND GETKEYS command arg …`
-pub fn command_getkeys(args: Args<'_>, table: Table) -> Answer {
+pub fn command_getkeys(args: Args<'_>, table: Table) -> CatalogResult {
     let keys = keys(args.behind(2), table)?;
     Ok(Reply::Array(keys.into_iter().map(|(key, _)| Reply::bulk(key)).collect()))
 }
 
 /// `COMMAND GETKEYSANDFLAGS command arg …`
-pub fn command_getkeysandflags(args: Args<'_>, table: Table) -> Answer {
+pub fn command_getkeysandflags(args: Args<'_>, table: Table) -> CatalogResult {
     let entry = |(key, usage): (_, Usage)| Reply::Array(vec![Reply::bulk(key), words(usage.flags)]);
     Ok(Reply::Array(keys(args.behind(2), table)?.into_iter().map(entry).collect()))
 }
@@ -124,7 +124,7 @@ fn keys(args: Args<'_>, table: Table) -> Result<Vec<(&[u8], Usage)>, Reply> {
 }
 
 /// The HELP subcommand of a container, such as `CLIENT HELP`.
-pub fn help(args: Args<'_>, table: Table) -> Answer {
+pub fn help(args: Args<'_>, table: Table) -> CatalogResult {
     let Some(family) = lookup(table, args.at(0)) else {
         return Err(syntax_error());
     };

@@ -7,27 +7,27 @@ use nodesync_base::types::EndpointKind;
 use nodesync_commands::table::{Args, Reply, excerpt, integer, misused, syntax_error};
 
 use crate::command::client_filter::{ClientFilter, ClientTest};
-use crate::command::connection::{ask, now, parse_timeout, printable_name};
+use crate::command::connection::{parse_timeout, printable_name, reply_now, submit};
 use crate::command::node_request::{NodeRequest, Unblocked};
-use crate::command::spec::Handled;
-use crate::connection::state::{ConnState, MoveNotice, Replies};
+use crate::command::spec::HandlerResult;
+use crate::connection::state::{ConnState, MoveNotice, ReplyMode};
 use crate::framing::Protocol;
 
 /// `CLIENT ID`
-pub fn id(_: Args<'_>, conn: &mut ConnState) -> Handled {
-    now(Reply::Integer(conn.id_number()))
+pub fn id(_: Args<'_>, conn: &mut ConnState) -> HandlerResult {
+    reply_now(Reply::Integer(conn.id_number()))
 }
 
 /// `CLIENT GETNAME`
-pub fn getname(_: Args<'_>, conn: &mut ConnState) -> Handled {
+pub fn getname(_: Args<'_>, conn: &mut ConnState) -> HandlerResult {
     match conn.profile.name.as_str() {
-        "" => now(Reply::Null),
-        name => now(Reply::text(name.to_owned())),
+        "" => reply_now(Reply::Null),
+        name => reply_now(Reply::text(name.to_owned())),
     }
 }
 
 /// `CLIENT SETNAME name`: an empty name removes it.
-pub fn setname(args: Args<'_>, conn: &mut ConnState) -> Handled {
+pub fn setname(args: Args<'_>, conn: &mut ConnState) -> HandlerResult {
     // The Sentinels of a Redis that this cluster once replicated may know this node as a replica.
     // They would promote it, or send it REPLICAOF and kill its clients. So close their connections:
     // they leave alone a server that they cannot reach.
@@ -37,7 +37,7 @@ pub fn setname(args: Args<'_>, conn: &mut ConnState) -> Handled {
     }
     conn.profile.name = printable_name(args.at(2), "Client names")?;
     conn.profile.revision += 1;
-    now(Reply::OK)
+    reply_now(Reply::OK)
 }
 
 /// True for the name that a Sentinel sets right after AUTH (`sentinelSetClientName`). The name
@@ -48,7 +48,7 @@ fn is_name_of_sentinel(name: &[u8]) -> bool {
 }
 
 /// `CLIENT SETINFO LIB-NAME|LIB-VER value` (Redis 7.2)
-pub fn setinfo(args: Args<'_>, conn: &mut ConnState) -> Handled {
+pub fn setinfo(args: Args<'_>, conn: &mut ConnState) -> HandlerResult {
     if args.is(2, "lib-name") {
         conn.profile.library = printable_name(args.at(3), "lib-name")?;
     } else if args.is(2, "lib-ver") {
@@ -58,7 +58,7 @@ pub fn setinfo(args: Args<'_>, conn: &mut ConnState) -> Handled {
         return Err(Reply::error(format!("ERR Unrecognized option '{option}'")));
     }
     conn.profile.revision += 1;
-    now(Reply::OK)
+    reply_now(Reply::OK)
 }
 
 /// Reads ON (true) or OFF (false).
@@ -70,22 +70,22 @@ fn parse_switch(args: Args<'_>) -> Result<bool, Reply> {
 }
 
 /// `CLIENT NO-TOUCH ON|OFF` (Redis 7.2)
-pub fn no_touch(args: Args<'_>, conn: &mut ConnState) -> Handled {
+pub fn no_touch(args: Args<'_>, conn: &mut ConnState) -> HandlerResult {
     conn.profile.no_touch = parse_switch(args)?;
     conn.profile.revision += 1;
-    now(Reply::OK)
+    reply_now(Reply::OK)
 }
 
 /// `CLIENT NO-EVICT ON|OFF`
-pub fn no_evict(args: Args<'_>, conn: &mut ConnState) -> Handled {
+pub fn no_evict(args: Args<'_>, conn: &mut ConnState) -> HandlerResult {
     conn.profile.is_kept = parse_switch(args)?;
     conn.profile.revision += 1;
-    now(Reply::OK)
+    reply_now(Reply::OK)
 }
 
 /// `CLIENT MAINT_NOTIFICATIONS ON|OFF [moving-endpoint-type type]` (Redis Enterprise): before the
 /// node stops, it tells the client to reconnect, and where.
-pub fn maint_notifications(args: Args<'_>, conn: &mut ConnState) -> Handled {
+pub fn maint_notifications(args: Args<'_>, conn: &mut ConnState) -> HandlerResult {
     // Only open discovery lets an unauthenticated client get here. Reply with ERR: redis-py ignores
     // that, but fails after NOAUTH.
     if !conn.profile.is_authenticated {
@@ -121,24 +121,24 @@ pub fn maint_notifications(args: Args<'_>, conn: &mut ConnState) -> Handled {
     }
     conn.profile.move_notice = if is_on { notice } else { MoveNotice::None };
     conn.profile.revision += 1;
-    now(Reply::OK)
+    reply_now(Reply::OK)
 }
 
 /// `CLIENT REPLY ON|OFF|SKIP`; only ON has a reply itself.
-pub fn reply(args: Args<'_>, conn: &mut ConnState) -> Handled {
+pub fn reply(args: Args<'_>, conn: &mut ConnState) -> HandlerResult {
     conn.replies = match conn.replies {
-        _ if args.is(2, "on") => Replies::On,
-        _ if args.is(2, "off") => Replies::Off,
-        Replies::Off if args.is(2, "skip") => Replies::Off,
+        _ if args.is(2, "on") => ReplyMode::On,
+        _ if args.is(2, "off") => ReplyMode::Off,
+        ReplyMode::Off if args.is(2, "skip") => ReplyMode::Off,
         // Skip this command's own reply, and the next reply.
-        _ if args.is(2, "skip") => Replies::Skip(2),
+        _ if args.is(2, "skip") => ReplyMode::Skip(2),
         _ => return Err(syntax_error()),
     };
-    now(Reply::OK)
+    reply_now(Reply::OK)
 }
 
 /// `CLIENT PAUSE timeout [WRITE|ALL]`, the timeout in milliseconds
-pub fn pause(args: Args<'_>, _: &mut ConnState) -> Handled {
+pub fn pause(args: Args<'_>, _: &mut ConnState) -> HandlerResult {
     let only_writes = match args.count() {
         3 => false,
         4 if args.is(3, "write") => true,
@@ -146,16 +146,16 @@ pub fn pause(args: Args<'_>, _: &mut ConnState) -> Handled {
         4 => return Err(Reply::error("ERR CLIENT PAUSE mode must be WRITE or ALL")),
         _ => return Err(misused(args)),
     };
-    ask(NodeRequest::Pause { timeout_ms: parse_timeout(args.at(2))?, only_writes })
+    submit(NodeRequest::Pause { timeout_ms: parse_timeout(args.at(2))?, only_writes })
 }
 
 /// `CLIENT UNPAUSE`
-pub fn unpause(_: Args<'_>, _: &mut ConnState) -> Handled {
-    ask(NodeRequest::Unpause)
+pub fn unpause(_: Args<'_>, _: &mut ConnState) -> HandlerResult {
+    submit(NodeRequest::Unpause)
 }
 
 /// `CLIENT UNBLOCK id [TIMEOUT|ERROR]`
-pub fn unblock(args: Args<'_>, _: &mut ConnState) -> Handled {
+pub fn unblock(args: Args<'_>, _: &mut ConnState) -> HandlerResult {
     let how = match args.count() {
         3 => Unblocked::AsTimedOut,
         4 if args.is(3, "timeout") => Unblocked::AsTimedOut,
@@ -166,37 +166,37 @@ pub fn unblock(args: Args<'_>, _: &mut ConnState) -> Handled {
     let id = integer(args.at(2))?;
     // No client has a negative id.
     u64::try_from(id)
-        .map_or_else(|_| now(Reply::Integer(0)), |id| ask(NodeRequest::Unblock(id, how)))
+        .map_or_else(|_| reply_now(Reply::Integer(0)), |id| submit(NodeRequest::Unblock(id, how)))
 }
 
 /// `CLIENT KILL address`, or `CLIENT KILL` with filters
-pub fn kill(args: Args<'_>, conn: &mut ConnState) -> Handled {
+pub fn kill(args: Args<'_>, conn: &mut ConnState) -> HandlerResult {
     if args.count() == 3 {
         let address = ClientTest::Field("addr", String::from_utf8_lossy(args.at(2)).into_owned());
         let victims = ClientFilter { tests: vec![(address, true)], skip_self: false };
-        return ask(NodeRequest::Kill { victims, is_one: true });
+        return submit(NodeRequest::Kill { victims, is_one: true });
     }
-    ask(NodeRequest::Kill { victims: ClientFilter::parse(args, true, conn)?, is_one: false })
+    submit(NodeRequest::Kill { victims: ClientFilter::parse(args, true, conn)?, is_one: false })
 }
 
 /// `CLIENT CAPA capability …` (Valkey 8). As in Valkey, an unknown capability is no error.
 ///
 /// Every node takes writes, so no client has to follow a redirect. `cancel-on-close` is NodeSync's
 /// own capability: see `service/shell/cancellation.rs`.
-pub fn capa(args: Args<'_>, conn: &mut ConnState) -> Handled {
+pub fn capa(args: Args<'_>, conn: &mut ConnState) -> HandlerResult {
     let names = |capability| (2..args.count()).any(|at| args.is(at, capability));
     conn.profile.follows_redirects |= names("redirect");
     conn.profile.cancels_on_close |= names("cancel-on-close");
     conn.profile.revision += 1;
-    now(Reply::OK)
+    reply_now(Reply::OK)
 }
 
 /// `CLIENT INFO`
-pub fn info(_: Args<'_>, _: &mut ConnState) -> Handled {
-    ask(NodeRequest::ClientInfo)
+pub fn info(_: Args<'_>, _: &mut ConnState) -> HandlerResult {
+    submit(NodeRequest::ClientInfo)
 }
 
 /// `CLIENT LIST`, perhaps with filters
-pub fn list(args: Args<'_>, conn: &mut ConnState) -> Handled {
-    ask(NodeRequest::ClientList(ClientFilter::parse(args, false, conn)?))
+pub fn list(args: Args<'_>, conn: &mut ConnState) -> HandlerResult {
+    submit(NodeRequest::ClientList(ClientFilter::parse(args, false, conn)?))
 }

@@ -2,8 +2,8 @@
 //! and others.
 //!
 //! A command about the connection changes its [`ConnState`] and replies at once. A command that
-//! only the node can answer returns a [`NodeRequest`]. The other handler files share [`now`] and
-//! [`ask`] for these two cases.
+//! only the node can answer returns a [`NodeRequest`]. The other handler files share [`reply_now`] and
+//! [`submit`] for these two cases.
 
 use std::sync::Arc;
 
@@ -16,8 +16,8 @@ use nodesync_commands::table::{
 
 use crate::command::modules;
 use crate::command::node_request::NodeRequest;
-use crate::command::spec::{Handled, Response};
-use crate::connection::state::{Account, ConnState, MoveNotice, Replies};
+use crate::command::spec::{HandlerResult, Response};
+use crate::connection::state::{Account, ConnState, MoveNotice, ReplyMode};
 use crate::connection::topics::Listening;
 use crate::framing::Protocol;
 use crate::server::access::Reason;
@@ -29,17 +29,17 @@ use crate::server::shard::ShardQuery;
 const NAME_BYTES_MAX: usize = 1024;
 
 /// Answers the command at once.
-pub(super) fn now(reply: Reply) -> Handled {
+pub(super) fn reply_now(reply: Reply) -> HandlerResult {
     Ok(Response::Now(reply, ReplyShape::Plain))
 }
 
 /// A reply in the form that health checks of proxies expect.
-fn status(reply: Reply) -> Handled {
+fn status(reply: Reply) -> HandlerResult {
     Ok(Response::Now(reply, ReplyShape::Status))
 }
 
 /// Hands the command to the node, whose answer is the reply.
-pub(super) fn ask(request: NodeRequest) -> Handled {
+pub(super) fn submit(request: NodeRequest) -> HandlerResult {
     Ok(Response::Ask(request, ReplyShape::Plain))
 }
 
@@ -52,9 +52,9 @@ pub fn parse_consistency(name: &[u8]) -> Result<Consistency, Reply> {
 }
 
 /// `CONSISTENCY [strong|eventual]`. It does not end READONLY.
-pub fn consistency(args: Args<'_>, conn: &mut ConnState) -> Handled {
+pub fn consistency(args: Args<'_>, conn: &mut ConnState) -> HandlerResult {
     match args.count() {
-        1 => now(Reply::text(conn.profile.consistency.as_str())),
+        1 => reply_now(Reply::text(conn.profile.consistency.as_str())),
         2 => {
             conn.set_consistency(parse_consistency(args.at(1))?);
             Ok(Response::Now(Reply::OK, ReplyShape::Chosen(conn.profile.consistency)))
@@ -64,52 +64,52 @@ pub fn consistency(args: Args<'_>, conn: &mut ConnState) -> Handled {
 }
 
 /// `READONLY`
-pub fn readonly(_: Args<'_>, conn: &mut ConnState) -> Handled {
+pub fn readonly(_: Args<'_>, conn: &mut ConnState) -> HandlerResult {
     // Redis ignores READONLY at a master. So some clients send it to every node and still expect
     // the latest data; `ignore-readonly` serves them.
     conn.set_readonly(!conn.server_info.config.read(setting::IGNORE_READONLY));
-    now(Reply::OK)
+    reply_now(Reply::OK)
 }
 
 /// `READWRITE`
-pub fn readwrite(_: Args<'_>, conn: &mut ConnState) -> Handled {
+pub fn readwrite(_: Args<'_>, conn: &mut ConnState) -> HandlerResult {
     conn.set_readonly(false);
-    now(Reply::OK)
+    reply_now(Reply::OK)
 }
 
 /// `PING [message]`
-pub fn ping(args: Args<'_>, conn: &mut ConnState) -> Handled {
+pub fn ping(args: Args<'_>, conn: &mut ConnState) -> HandlerResult {
     match args.count() {
         // A subscriber in RESP2 expects only arrays.
-        count @ (1 | 2) if conn.only_listens() => {
+        count @ (1 | 2) if conn.is_resp2_subscriber() => {
             let message = if count == 2 { Reply::bulk(args.at(1)) } else { Reply::text("") };
-            now(Reply::Array(vec![Reply::text("pong"), message]))
+            reply_now(Reply::Array(vec![Reply::text("pong"), message]))
         }
         1 => status(Reply::Simple("PONG")),
-        2 => now(Reply::bulk(args.at(1))),
+        2 => reply_now(Reply::bulk(args.at(1))),
         _ => Err(wrong_count("ping")),
     }
 }
 
 /// `ECHO message`
-pub fn echo(args: Args<'_>, _: &mut ConnState) -> Handled {
-    now(Reply::bulk(args.at(1)))
+pub fn echo(args: Args<'_>, _: &mut ConnState) -> HandlerResult {
+    reply_now(Reply::bulk(args.at(1)))
 }
 
 /// `QUIT`
-pub fn quit(_: Args<'_>, conn: &mut ConnState) -> Handled {
+pub fn quit(_: Args<'_>, conn: &mut ConnState) -> HandlerResult {
     conn.closing = true;
     status(Reply::OK)
 }
 
 /// `RESET`: back to RESP2, database 0 and the node's consistency, without a name, channels and
 /// tracking. If there is a password, the client must authenticate again.
-pub fn reset(_: Args<'_>, conn: &mut ConnState) -> Handled {
+pub fn reset(_: Args<'_>, conn: &mut ConnState) -> HandlerResult {
     conn.log_out();
     conn.is_reset = true;
     conn.set_consistency(conn.server_info.consistency);
     conn.set_readonly(false);
-    (conn.has_lost_database, conn.replies) = (false, Replies::On);
+    (conn.has_lost_database, conn.replies) = (false, ReplyMode::On);
     conn.select(Database::ZERO);
     conn.profile.name.clear();
     conn.profile.no_touch = false;
@@ -119,29 +119,29 @@ pub fn reset(_: Args<'_>, conn: &mut ConnState) -> Handled {
     }
     let reply = Reply::Simple("RESET");
     match conn.end_listening() {
-        Listening { topics, ends_tracking: false, .. } if topics.is_empty() => now(reply),
-        listening => ask(NodeRequest::Listen(listening, reply)),
+        Listening { topics, ends_tracking: false, .. } if topics.is_empty() => reply_now(reply),
+        listening => submit(NodeRequest::Listen(listening, reply)),
     }
 }
 
 /// `CLUSTER KEYSLOT key`
-pub fn key_slot(args: Args<'_>, _: &mut ConnState) -> Handled {
-    now(Reply::Integer(groups::key_slot(args.at(2)).into()))
+pub fn key_slot(args: Args<'_>, _: &mut ConnState) -> HandlerResult {
+    reply_now(Reply::Integer(groups::key_slot(args.at(2)).into()))
 }
 
 /// `CLUSTER COUNTKEYSINSLOT slot`
-pub fn count_keys_in_slot(args: Args<'_>, conn: &mut ConnState) -> Handled {
+pub fn count_keys_in_slot(args: Args<'_>, conn: &mut ConnState) -> HandlerResult {
     let slot = as_slot(integer(args.at(2))?).ok_or_else(|| Reply::error("ERR Invalid slot"))?;
-    ask(NodeRequest::KeysInSlot { database: conn.profile.database, slot, listed: None })
+    submit(NodeRequest::KeysInSlot { database: conn.profile.database, slot, listed: None })
 }
 
 /// `CLUSTER GETKEYSINSLOT slot count`
-pub fn get_keys_in_slot(args: Args<'_>, conn: &mut ConnState) -> Handled {
+pub fn get_keys_in_slot(args: Args<'_>, conn: &mut ConnState) -> HandlerResult {
     let (Some(slot), Ok(count)) = (as_slot(integer(args.at(2))?), integer(args.at(3))?.try_into())
     else {
         return Err(Reply::error("ERR Invalid slot or number of keys"));
     };
-    ask(NodeRequest::KeysInSlot { database: conn.profile.database, slot, listed: Some(count) })
+    submit(NodeRequest::KeysInSlot { database: conn.profile.database, slot, listed: Some(count) })
 }
 
 fn as_slot(number: i64) -> Option<u16> {
@@ -149,12 +149,12 @@ fn as_slot(number: i64) -> Option<u16> {
 }
 
 /// `ASKING`: does nothing, because a slot always has one owner and no node replies with ASK.
-pub fn asking(_: Args<'_>, _: &mut ConnState) -> Handled {
-    now(Reply::OK)
+pub fn asking(_: Args<'_>, _: &mut ConnState) -> HandlerResult {
+    reply_now(Reply::OK)
 }
 
 /// `AUTH [username] password`; without a name the user is `default`.
-pub fn auth(args: Args<'_>, conn: &mut ConnState) -> Handled {
+pub fn auth(args: Args<'_>, conn: &mut ConnState) -> HandlerResult {
     let (user, password) = match args.count() {
         2 if is_open(conn) => return Err(Reply::error(AUTH_WITHOUT_PASSWORD)),
         2 => (Users::DEFAULT.as_bytes(), args.at(1)),
@@ -195,7 +195,7 @@ pub fn authenticate(name: &[u8], password: &[u8], conn: &mut ConnState) -> Resul
         // Without any password there is nothing to guess, so neither delay nor log the client.
         if !users.is_default() || !is_open(conn) {
             conn.note_wrong_password();
-            conn.note_refusal(Reason::Auth, b"AUTH", name);
+            conn.log_denial(Reason::Auth, b"AUTH", name);
         }
         let text = "WRONGPASS invalid username-password pair or user is disabled.";
         return Err(Reply::error(text));
@@ -222,7 +222,7 @@ fn authenticate_by_node(name: &[u8], password: &[u8], conn: &mut ConnState) -> R
 
 /// `HELLO [2|3 [AUTH username password] [SETNAME name]]`. The role in the reply is always master,
 /// because a client may write to any node. After an error, nothing has changed.
-pub fn hello(args: Args<'_>, conn: &mut ConnState) -> Handled {
+pub fn hello(args: Args<'_>, conn: &mut ConnState) -> HandlerResult {
     if conn.profile.protocol == Protocol::Line {
         return Err(Reply::error("ERR HELLO is for RESP clients"));
     }
@@ -267,7 +267,7 @@ pub fn hello(args: Args<'_>, conn: &mut ConnState) -> Handled {
     }
     conn.profile.protocol = protocol;
     conn.profile.revision += 1;
-    now(hello_reply(conn))
+    reply_now(hello_reply(conn))
 }
 
 fn hello_reply(conn: &ConnState) -> Reply {
@@ -315,7 +315,7 @@ fn is_printable(byte: u8) -> bool {
 }
 
 /// `INFO [section …]`
-pub fn info(args: Args<'_>, conn: &mut ConnState) -> Handled {
+pub fn info(args: Args<'_>, conn: &mut ConnState) -> HandlerResult {
     let section = |word| String::from_utf8_lossy(word).to_ascii_lowercase();
     let mut sections: Vec<String> = args.rest(1).map(section).collect();
     if let Some(at) = sections.iter().position(|name| name == "keysizes") {
@@ -327,54 +327,54 @@ pub fn info(args: Args<'_>, conn: &mut ConnState) -> Handled {
             sections[at..].iter_mut().filter(|name| *name == "keysizes").for_each(String::clear);
         }
     }
-    ask(NodeRequest::Info { sections, database: conn.profile.database })
+    submit(NodeRequest::Info { sections, database: conn.profile.database })
 }
 
 /// `LEADER`
-pub fn leader(_: Args<'_>, _: &mut ConnState) -> Handled {
+pub fn leader(_: Args<'_>, _: &mut ConnState) -> HandlerResult {
     Ok(Response::Ask(NodeRequest::Leader, ReplyShape::Leader))
 }
 
 /// `NODES`
-pub fn nodes(_: Args<'_>, _: &mut ConnState) -> Handled {
+pub fn nodes(_: Args<'_>, _: &mut ConnState) -> HandlerResult {
     Ok(Response::Ask(NodeRequest::Nodes, ReplyShape::Nodes))
 }
 
 /// `CLUSTER NODES`
-pub fn cluster_nodes(_: Args<'_>, conn: &mut ConnState) -> Handled {
+pub fn cluster_nodes(_: Args<'_>, conn: &mut ConnState) -> HandlerResult {
     conn.replication.knows_shards = true;
-    ask(NodeRequest::Shard(ShardQuery::Nodes))
+    submit(NodeRequest::Shard(ShardQuery::Nodes))
 }
 
 /// `ROLE`
-pub fn role(_: Args<'_>, conn: &mut ConnState) -> Handled {
+pub fn role(_: Args<'_>, conn: &mut ConnState) -> HandlerResult {
     if conn.profile.is_at_sentinel_port {
         let masters = vec![Reply::text(conn.server_info.sentinel.master_name.clone())];
-        return now(Reply::Array(vec![Reply::text("sentinel"), Reply::Array(masters)]));
+        return reply_now(Reply::Array(vec![Reply::text("sentinel"), Reply::Array(masters)]));
     }
-    ask(NodeRequest::Role)
+    submit(NodeRequest::Role)
 }
 
 /// `TIME`
-pub fn time(_: Args<'_>, _: &mut ConnState) -> Handled {
-    ask(NodeRequest::Time)
+pub fn time(_: Args<'_>, _: &mut ConnState) -> HandlerResult {
+    submit(NodeRequest::Time)
 }
 
 /// `WAIT numreplicas timeout`, the timeout in milliseconds, 0 for none
-pub fn wait(args: Args<'_>, _: &mut ConnState) -> Handled {
+pub fn wait(args: Args<'_>, _: &mut ConnState) -> HandlerResult {
     let replicas = integer(args.at(1))?;
-    ask(NodeRequest::Wait { replicas, timeout_ms: parse_timeout(args.at(2))? })
+    submit(NodeRequest::Wait { replicas, timeout_ms: parse_timeout(args.at(2))? })
 }
 
 /// `WAITAOF numlocal numreplicas timeout`
-pub fn waitaof(args: Args<'_>, _: &mut ConnState) -> Handled {
+pub fn waitaof(args: Args<'_>, _: &mut ConnState) -> HandlerResult {
     let local @ 0..=1 = integer(args.at(1))? else {
         return Err(Reply::error("ERR value is out of range, value must between 0 and 1"));
     };
     let Some(replicas @ 0..) = parse_integer(args.at(2)) else {
         return Err(Reply::error("ERR value is out of range, must be positive"));
     };
-    ask(NodeRequest::WaitAof {
+    submit(NodeRequest::WaitAof {
         is_local: local == 1,
         replicas,
         timeout_ms: parse_timeout(args.at(3))?,

@@ -4,8 +4,8 @@
 use nodesync_base::types::Database;
 use nodesync_commands::table::{Args, Reply, integer, no_such_database, syntax_error};
 
-use crate::command::connection::now;
-use crate::command::spec::Handled;
+use crate::command::connection::reply_now;
+use crate::command::spec::HandlerResult;
 use crate::connection::state::ConnState;
 use crate::server::info::Limits;
 
@@ -28,7 +28,7 @@ pub fn named(word: &[u8], limits: &Limits) -> Result<Database, Reply> {
 }
 
 /// `SELECT index`
-pub fn select(args: Args<'_>, conn: &mut ConnState) -> Handled {
+pub fn select(args: Args<'_>, conn: &mut ConnState) -> HandlerResult {
     integer(args.at(1))?;
     let selected = named(args.at(1), &conn.server_info.limits);
     // ioredis ignores a failed SELECT and continues. Its keys must not end up in another database,
@@ -36,7 +36,7 @@ pub fn select(args: Args<'_>, conn: &mut ConnState) -> Handled {
     conn.has_lost_database = selected.is_err();
     conn.select(selected?);
     conn.selecting = 0..0;
-    now(Reply::OK)
+    reply_now(Reply::OK)
 }
 
 /// The database that MOVE or COPY writes to, if the request names one. An error is the reply.

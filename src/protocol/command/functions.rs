@@ -9,10 +9,10 @@ use nodesync_base::types::parse_integer;
 use nodesync_commands::rdb::{Error, payload};
 use nodesync_commands::table::{Args, Reply, check_len, excerpt, misused};
 
-use crate::command::connection::ask;
+use crate::command::connection::submit;
 use crate::command::node_request::NodeRequest;
 use crate::command::scripting::{check_flush, keys};
-use crate::command::spec::Handled;
+use crate::command::spec::HandlerResult;
 use crate::command::step::{LibraryStep, ScriptCall, Step};
 use crate::connection::state::ConnState;
 
@@ -109,11 +109,11 @@ pub fn dump(_: Args<'_>) -> Result<Step, Reply> {
 }
 
 /// `FUNCTION KILL`
-pub fn kill(_: Args<'_>, _: &mut ConnState) -> Handled {
-    ask(NodeRequest::KillScript { is_function: true })
+pub fn kill(_: Args<'_>, _: &mut ConnState) -> HandlerResult {
+    submit(NodeRequest::KillScript { is_function: true })
 }
 
 /// `FUNCTION STATS`. The node answers it, because a step would wait for the running function.
-pub fn stats(_: Args<'_>, _: &mut ConnState) -> Handled {
-    ask(NodeRequest::FunctionStats)
+pub fn stats(_: Args<'_>, _: &mut ConnState) -> HandlerResult {
+    submit(NodeRequest::FunctionStats)
 }

@@ -8,13 +8,13 @@ use std::time::Duration;
 use nodesync_base::types::parse_integer;
 use nodesync_commands::table::{Args, Reply, syntax_error};
 
-use crate::command::connection::ask;
+use crate::command::connection::submit;
 use crate::command::node_request::{HotKeysOptions, HotKeysRequest, NodeRequest};
-use crate::command::spec::Handled;
+use crate::command::spec::HandlerResult;
 use crate::connection::state::ConnState;
 
 /// `HOTKEYS START METRICS count [CPU] [NET] [COUNT k] [DURATION seconds] [SAMPLE ratio]`
-pub fn start(args: Args<'_>, _: &mut ConnState) -> Handled {
+pub fn start(args: Args<'_>, _: &mut ConnState) -> HandlerResult {
     if args.count() < 4 || !args.is(2, "metrics") {
         return Err(Reply::error("ERR METRICS parameter is required"));
     }
@@ -50,7 +50,7 @@ pub fn start(args: Args<'_>, _: &mut ConnState) -> Handled {
             return Err(syntax_error());
         }
     }
-    ask(NodeRequest::HotKeys(HotKeysRequest::Start(options)))
+    submit(NodeRequest::HotKeys(HotKeysRequest::Start(options)))
 }
 
 /// Parses a number from 1 to `max`. `complaint` is the error for any other word.
@@ -60,16 +60,16 @@ fn up_to(word: &[u8], max: u32, complaint: &'static str) -> Result<u32, Reply> {
 }
 
 /// `HOTKEYS STOP`
-pub fn stop(_: Args<'_>, _: &mut ConnState) -> Handled {
-    ask(NodeRequest::HotKeys(HotKeysRequest::Stop))
+pub fn stop(_: Args<'_>, _: &mut ConnState) -> HandlerResult {
+    submit(NodeRequest::HotKeys(HotKeysRequest::Stop))
 }
 
 /// `HOTKEYS GET`
-pub fn get(_: Args<'_>, _: &mut ConnState) -> Handled {
-    ask(NodeRequest::HotKeys(HotKeysRequest::Get))
+pub fn get(_: Args<'_>, _: &mut ConnState) -> HandlerResult {
+    submit(NodeRequest::HotKeys(HotKeysRequest::Get))
 }
 
 /// `HOTKEYS RESET`
-pub fn reset(_: Args<'_>, _: &mut ConnState) -> Handled {
-    ask(NodeRequest::HotKeys(HotKeysRequest::Reset))
+pub fn reset(_: Args<'_>, _: &mut ConnState) -> HandlerResult {
+    submit(NodeRequest::HotKeys(HotKeysRequest::Reset))
 }

@@ -7,14 +7,14 @@ use nodesync_commands::table::Reply;
 
 use crate::command::spec::{Handler, WITH_WORDS};
 use crate::command::table::{TABLE, find};
-use crate::framing::line::Tail;
+use crate::framing::line::LineTail;
 
 /// What the command with this name takes at the end of its line.
-pub fn tail_of(name: &[u8]) -> Tail {
+pub fn tail_of(name: &[u8]) -> LineTail {
     match find(name) {
-        Some(spec) if matches!(spec.handler, Handler::With) => Tail::Command(WITH_WORDS),
-        Some(spec) if spec.rest_at > 0 => Tail::Value(spec.rest_at),
-        _ => Tail::Words,
+        Some(spec) if matches!(spec.handler, Handler::With) => LineTail::Command(WITH_WORDS),
+        Some(spec) if spec.rest_at > 0 => LineTail::Value(spec.rest_at),
+        _ => LineTail::Words,
     }
 }
 

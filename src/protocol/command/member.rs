@@ -4,9 +4,9 @@
 use nodesync_base::types::{MemberChange, NodeId};
 use nodesync_commands::table::{Args, Reply, parse_u64, syntax_error};
 
-use crate::command::connection::ask;
+use crate::command::connection::submit;
 use crate::command::node_request::NodeRequest;
-use crate::command::spec::Handled;
+use crate::command::spec::HandlerResult;
 use crate::connection::state::ConnState;
 
 /// The longest address of a member, in bytes.
@@ -30,65 +30,65 @@ fn parse_address(word: &[u8]) -> Result<String, Reply> {
 }
 
 /// `MEMBER LIST`
-pub fn list(_: Args<'_>, _: &mut ConnState) -> Handled {
-    ask(NodeRequest::Members)
+pub fn list(_: Args<'_>, _: &mut ConnState) -> HandlerResult {
+    submit(NodeRequest::Members)
 }
 
 /// `MEMBER FOUNDERS`
-pub fn founders(_: Args<'_>, _: &mut ConnState) -> Handled {
-    ask(NodeRequest::Founders)
+pub fn founders(_: Args<'_>, _: &mut ConnState) -> HandlerResult {
+    submit(NodeRequest::Founders)
 }
 
 /// `MEMBER CONFIRMMOVE`
-pub fn confirm_move(_: Args<'_>, _: &mut ConnState) -> Handled {
-    ask(NodeRequest::ConfirmMove)
+pub fn confirm_move(_: Args<'_>, _: &mut ConnState) -> HandlerResult {
+    submit(NodeRequest::ConfirmMove)
 }
 
 /// `MEMBER JOIN|JOINSTANDBY id directory address`: a new node asks to become a member. `directory`
 /// is the random number of its data directory.
-pub fn join(args: Args<'_>, _: &mut ConnState) -> Handled {
+pub fn join(args: Args<'_>, _: &mut ConnState) -> HandlerResult {
     // The number may use all 64 bits, and `parse_u64` accepts only 63.
     let directory = std::str::from_utf8(args.at(3)).ok().and_then(|text| text.parse().ok());
     let directory = directory.filter(|number| *number != 0);
     let directory = directory.ok_or_else(|| Reply::error("ERR invalid number of a directory"))?;
     let (id, address) = (parse_id(args.at(2))?, parse_address(args.at(4))?);
     let is_standby = args.at(1).eq_ignore_ascii_case(b"joinstandby");
-    ask(NodeRequest::ChangeMembers(MemberChange::Add { id, directory, address, is_standby }))
+    submit(NodeRequest::ChangeMembers(MemberChange::Add { id, directory, address, is_standby }))
 }
 
 /// `MEMBER ADD …`: always an error that explains how to add a node. Only a running node can join.
-pub fn add(_: Args<'_>, _: &mut ConnState) -> Handled {
+pub fn add(_: Args<'_>, _: &mut ConnState) -> HandlerResult {
     Err(Reply::error(
         "ERR A newcomer asks to be added when it starts: nodesync PORT --join HOST:PORT",
     ))
 }
 
 /// `MEMBER PROMOTE id`: waits until the learner or standby has its vote.
-pub fn promote(args: Args<'_>, _: &mut ConnState) -> Handled {
-    ask(NodeRequest::ChangeMembers(MemberChange::Promote(parse_id(args.at(2))?)))
+pub fn promote(args: Args<'_>, _: &mut ConnState) -> HandlerResult {
+    submit(NodeRequest::ChangeMembers(MemberChange::Promote(parse_id(args.at(2))?)))
 }
 
 /// `MEMBER DEMOTE id`: waits until the member is a standby.
-pub fn demote(args: Args<'_>, _: &mut ConnState) -> Handled {
-    ask(NodeRequest::ChangeMembers(MemberChange::Demote(parse_id(args.at(2))?)))
+pub fn demote(args: Args<'_>, _: &mut ConnState) -> HandlerResult {
+    submit(NodeRequest::ChangeMembers(MemberChange::Demote(parse_id(args.at(2))?)))
 }
 
 /// `MEMBER MAINTENANCE id ON|OFF`: `ON` waits until another member leads.
-pub fn maintenance(args: Args<'_>, _: &mut ConnState) -> Handled {
+pub fn maintenance(args: Args<'_>, _: &mut ConnState) -> HandlerResult {
     let (id, is_on) = (parse_id(args.at(2))?, args.at(3).eq_ignore_ascii_case(b"on"));
     if !is_on && !args.at(3).eq_ignore_ascii_case(b"off") {
         return Err(syntax_error());
     }
-    ask(NodeRequest::ChangeMembers(MemberChange::Maintenance { id, is_on }))
+    submit(NodeRequest::ChangeMembers(MemberChange::Maintenance { id, is_on }))
 }
 
 /// `MEMBER REMOVE id`
-pub fn remove(args: Args<'_>, _: &mut ConnState) -> Handled {
-    ask(NodeRequest::ChangeMembers(MemberChange::Remove(parse_id(args.at(2))?)))
+pub fn remove(args: Args<'_>, _: &mut ConnState) -> HandlerResult {
+    submit(NodeRequest::ChangeMembers(MemberChange::Remove(parse_id(args.at(2))?)))
 }
 
 /// `MEMBER MOVE id address`
-pub fn relocate(args: Args<'_>, _: &mut ConnState) -> Handled {
+pub fn relocate(args: Args<'_>, _: &mut ConnState) -> HandlerResult {
     let (id, address) = (parse_id(args.at(2))?, parse_address(args.at(3))?);
-    ask(NodeRequest::ChangeMembers(MemberChange::Move { id, address }))
+    submit(NodeRequest::ChangeMembers(MemberChange::Move { id, address }))
 }

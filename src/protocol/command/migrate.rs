@@ -10,9 +10,9 @@ use nodesync_commands::table::{
     Args, KeySpec, OptionValue, Reply, all_behind, integer, key, not_an_integer, syntax_error,
 };
 
-use crate::command::connection::ask;
+use crate::command::connection::submit;
 use crate::command::node_request::{Migration, NodeRequest};
-use crate::command::spec::Handled;
+use crate::command::spec::HandlerResult;
 use crate::connection::state::ConnState;
 use crate::server::renames::original_name;
 
@@ -35,7 +35,7 @@ const TIMEOUT_DEFAULT: Duration = Duration::from_secs(1);
 
 /// `MIGRATE host port key|"" db timeout [COPY] [REPLACE] [AUTH password|AUTH2 user password]
 /// [KEYS key …]`
-pub fn migrate(args: Args<'_>, conn: &mut ConnState) -> Handled {
+pub fn migrate(args: Args<'_>, conn: &mut ConnState) -> HandlerResult {
     let (mut copies, mut replaces, mut login) = (false, false, Vec::new());
     let (mut keys, mut index) = (vec![args.at(3)], OPTIONS_AT);
     while index < args.count() {
@@ -79,7 +79,7 @@ pub fn migrate(args: Args<'_>, conn: &mut ConnState) -> Handled {
     keys.retain(|key| !Database::is_reserved(key) && seen.insert(*key));
     let keys = keys.into_iter().map(|key| conn.profile.database.qualify(key)).collect();
     let migration = Migration { host, port, database, timeout, copies, replaces, login, keys };
-    ask(NodeRequest::Migrate(Arc::new(migration)))
+    submit(NodeRequest::Migrate(Arc::new(migration)))
 }
 
 /// The position of the first word that may be a password, if the request is MIGRATE with one.

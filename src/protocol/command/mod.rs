@@ -67,7 +67,7 @@ pub use monitor::shown;
 pub use node_request::Migration;
 pub use node_request::{HotKeysOptions, HotKeysRequest, NodeRequest, RdbContent, Unblocked};
 pub use position::{ClusterPosition, Position};
-pub(super) use pubsub::check_listener;
+pub(super) use pubsub::check_subscriber_mode;
 pub use reach::Reach;
 pub use renames::parse_renames;
 pub use restore::{PAYLOAD_AT, calls_restore, is_restore, precedes_payload};

@@ -5,7 +5,7 @@
 use nodesync_base::types::RedisVersion;
 use nodesync_commands::table::{Args, Reply};
 
-use super::spec::{CommandSpec, Handled, Response};
+use super::spec::{CommandSpec, HandlerResult, Response};
 use crate::connection::state::ConnState;
 
 /// A module of Redis.
@@ -62,12 +62,12 @@ pub(super) fn described(conn: &ConnState) -> Reply {
 }
 
 /// `MODULE LIST`
-pub fn list(_: Args<'_>, conn: &mut ConnState) -> Handled {
+pub fn list(_: Args<'_>, conn: &mut ConnState) -> HandlerResult {
     Ok(Response::plain(described(conn)))
 }
 
 /// `MODULE LOAD`, `LOADEX` and `UNLOAD`
-pub fn refuse(_: Args<'_>, _: &mut ConnState) -> Handled {
+pub fn refuse(_: Args<'_>, _: &mut ConnState) -> HandlerResult {
     Err(Reply::error(
         "ERR NodeSync loads and unloads no modules: those of MODULE LIST are built in",
     ))

@@ -4,17 +4,17 @@
 //! because only the node knows all subscribers. A *topic* is a channel, a pattern or a shard
 //! channel.
 //!
-//! A subscriber in RESP2 may call only a few other commands ([`check_listener`]), because it could
+//! A subscriber in RESP2 may call only a few other commands ([`check_subscriber_mode`]), because it could
 //! not tell a message from a reply. RESP3 marks messages with a type of their own.
 
 use nodesync_base::types::{Publication, TopicKind, Value};
 use nodesync_commands::table::{Args, Reply, check_len, misused, parse_u64, syntax_error};
 
-use crate::command::connection::{ask, parse_timeout};
+use crate::command::connection::{parse_timeout, submit};
 use crate::command::node_request::NodeRequest;
 use crate::command::position::{ClusterPosition, Position};
 use crate::command::sentinel::check_open_topics;
-use crate::command::spec::{CommandSpec, Handled};
+use crate::command::spec::{CommandSpec, HandlerResult};
 use crate::connection::state::ConnState;
 use crate::connection::topics::Listening;
 
@@ -41,38 +41,43 @@ const HELP: [&str; 14] = [
 ];
 
 /// `SUBSCRIBE channel …`
-pub fn subscribe(args: Args<'_>, conn: &mut ConnState) -> Handled {
-    begin(args, conn, TopicKind::Channel, "subscribe")
+pub fn subscribe(args: Args<'_>, conn: &mut ConnState) -> HandlerResult {
+    add_topics(args, conn, TopicKind::Channel, "subscribe")
 }
 
 /// `PSUBSCRIBE pattern …`
-pub fn psubscribe(args: Args<'_>, conn: &mut ConnState) -> Handled {
-    begin(args, conn, TopicKind::Pattern, "psubscribe")
+pub fn psubscribe(args: Args<'_>, conn: &mut ConnState) -> HandlerResult {
+    add_topics(args, conn, TopicKind::Pattern, "psubscribe")
 }
 
 /// `SSUBSCRIBE shardchannel …`
-pub fn ssubscribe(args: Args<'_>, conn: &mut ConnState) -> Handled {
-    begin(args, conn, TopicKind::Shard, "ssubscribe")
+pub fn ssubscribe(args: Args<'_>, conn: &mut ConnState) -> HandlerResult {
+    add_topics(args, conn, TopicKind::Shard, "ssubscribe")
 }
 
 /// `UNSUBSCRIBE [channel …]`
-pub fn unsubscribe(args: Args<'_>, conn: &mut ConnState) -> Handled {
-    end(args, conn, TopicKind::Channel, "unsubscribe")
+pub fn unsubscribe(args: Args<'_>, conn: &mut ConnState) -> HandlerResult {
+    remove_topics(args, conn, TopicKind::Channel, "unsubscribe")
 }
 
 /// `PUNSUBSCRIBE [pattern …]`
-pub fn punsubscribe(args: Args<'_>, conn: &mut ConnState) -> Handled {
-    end(args, conn, TopicKind::Pattern, "punsubscribe")
+pub fn punsubscribe(args: Args<'_>, conn: &mut ConnState) -> HandlerResult {
+    remove_topics(args, conn, TopicKind::Pattern, "punsubscribe")
 }
 
 /// `SUNSUBSCRIBE [shardchannel …]`
-pub fn sunsubscribe(args: Args<'_>, conn: &mut ConnState) -> Handled {
-    end(args, conn, TopicKind::Shard, "sunsubscribe")
+pub fn sunsubscribe(args: Args<'_>, conn: &mut ConnState) -> HandlerResult {
+    remove_topics(args, conn, TopicKind::Shard, "sunsubscribe")
 }
 
 /// Subscribes to each topic in `args`. Each topic gets a reply, even if the client was subscribed
 /// already.
-fn begin(args: Args<'_>, conn: &mut ConnState, kind: TopicKind, word: &'static str) -> Handled {
+fn add_topics(
+    args: Args<'_>,
+    conn: &mut ConnState,
+    kind: TopicKind,
+    word: &'static str,
+) -> HandlerResult {
     let limits = &conn.server_info.limits;
     let (what, bytes_max) = match kind {
         TopicKind::Pattern => ("pattern", limits.pattern_bytes_max),
@@ -95,11 +100,19 @@ fn begin(args: Args<'_>, conn: &mut ConnState, kind: TopicKind, word: &'static s
     }
     conn.note_topics();
     let (begins, ends_tracking, is_slot_aware) = (true, false, conn.profile.is_slot_aware());
-    answer(Listening { begins, topics, ends_tracking, is_sentinel_only, is_slot_aware }, replies)
+    submit_change(
+        Listening { begins, topics, ends_tracking, is_sentinel_only, is_slot_aware },
+        replies,
+    )
 }
 
 /// Unsubscribes from each topic in `args`, or without arguments from all topics of this kind.
-fn end(args: Args<'_>, conn: &mut ConnState, kind: TopicKind, word: &'static str) -> Handled {
+fn remove_topics(
+    args: Args<'_>,
+    conn: &mut ConnState,
+    kind: TopicKind,
+    word: &'static str,
+) -> HandlerResult {
     let names: Vec<Value> = match args.count() {
         1 => conn.topics.of(kind).iter().cloned().collect(),
         _ => args.rest(1).map(Value::from).collect(),
@@ -117,7 +130,7 @@ fn end(args: Args<'_>, conn: &mut ConnState, kind: TopicKind, word: &'static str
         replies.push(confirm(word, Reply::Bulk(name), conn.topics.count(kind)));
     }
     conn.note_topics();
-    answer(Listening { begins: false, topics, ..Listening::default() }, replies)
+    submit_change(Listening { begins: false, topics, ..Listening::default() }, replies)
 }
 
 fn confirm(word: &'static str, name: Reply, count: i64) -> Reply {
@@ -125,12 +138,12 @@ fn confirm(word: &'static str, name: Reply, count: i64) -> Reply {
 }
 
 /// Submits a change of subscriptions. The `replies` are sent once the node has applied it.
-fn answer(listening: Listening, replies: Vec<Reply>) -> Handled {
-    ask(NodeRequest::Listen(listening, Reply::Several(replies)))
+fn submit_change(listening: Listening, replies: Vec<Reply>) -> HandlerResult {
+    submit(NodeRequest::Listen(listening, Reply::Several(replies)))
 }
 
 /// `CHANGES SINCE index|$ [MATCH pattern] [COUNT count] [BLOCK milliseconds] [COMMANDS] [CLUSTER]`
-pub fn changes(args: Args<'_>, conn: &mut ConnState) -> Handled {
+pub fn changes(args: Args<'_>, conn: &mut ConnState) -> HandlerResult {
     /// The default COUNT. XREAD in Redis has no limit by default; this many changes take less than
     /// a millisecond.
     const COUNT: usize = 1000;
@@ -182,20 +195,20 @@ pub fn changes(args: Args<'_>, conn: &mut ConnState) -> Handled {
         }
     };
     let database = conn.profile.database;
-    ask(NodeRequest::Changes { database, since, cluster, pattern, in_commands, count, block_ms })
+    submit(NodeRequest::Changes { database, since, cluster, pattern, in_commands, count, block_ms })
 }
 
 /// `PUBLISH channel message`
-pub fn publish(args: Args<'_>, conn: &mut ConnState) -> Handled {
-    say(args, conn, false)
+pub fn publish(args: Args<'_>, conn: &mut ConnState) -> HandlerResult {
+    publish_message(args, conn, false)
 }
 
 /// `SPUBLISH shardchannel message`
-pub fn spublish(args: Args<'_>, conn: &mut ConnState) -> Handled {
-    say(args, conn, true)
+pub fn spublish(args: Args<'_>, conn: &mut ConnState) -> HandlerResult {
+    publish_message(args, conn, true)
 }
 
-fn say(args: Args<'_>, conn: &mut ConnState, is_sharded: bool) -> Handled {
+fn publish_message(args: Args<'_>, conn: &mut ConnState, is_sharded: bool) -> HandlerResult {
     conn.has_direct_message = true;
     check_len("channel", args.at(1), conn.server_info.limits.key_bytes_max)?;
     let (channel, message) = (args.at(1).into(), args.at(2).into());
@@ -204,43 +217,43 @@ fn say(args: Args<'_>, conn: &mut ConnState, is_sharded: bool) -> Handled {
     if publication.sentinel_channel().is_some() {
         return Err(Reply::error("ERR this channel belongs to Sentinel: only nodes publish on it"));
     }
-    ask(NodeRequest::Publish(publication))
+    submit(NodeRequest::Publish(publication))
 }
 
 /// `PUBSUB CHANNELS [pattern]`
-pub fn channels(args: Args<'_>, conn: &mut ConnState) -> Handled {
+pub fn channels(args: Args<'_>, conn: &mut ConnState) -> HandlerResult {
     active(args, conn, TopicKind::Channel)
 }
 
 /// `PUBSUB SHARDCHANNELS [pattern]`
-pub fn shard_channels(args: Args<'_>, conn: &mut ConnState) -> Handled {
+pub fn shard_channels(args: Args<'_>, conn: &mut ConnState) -> HandlerResult {
     active(args, conn, TopicKind::Shard)
 }
 
-fn active(args: Args<'_>, conn: &ConnState, kind: TopicKind) -> Handled {
+fn active(args: Args<'_>, conn: &ConnState, kind: TopicKind) -> HandlerResult {
     if args.count() > 3 {
         return Err(misused(args));
     }
     let pattern = args.rest(2).next();
     check_len("pattern", pattern.unwrap_or_default(), conn.server_info.limits.pattern_bytes_max)?;
-    ask(NodeRequest::ActiveChannels { kind, pattern: pattern.map(Value::from) })
+    submit(NodeRequest::ActiveChannels { kind, pattern: pattern.map(Value::from) })
 }
 
 /// `PUBSUB NUMSUB [channel …]`
-pub fn numsub(args: Args<'_>, _: &mut ConnState) -> Handled {
+pub fn numsub(args: Args<'_>, _: &mut ConnState) -> HandlerResult {
     let names = args.rest(2).map(Value::from).collect();
-    ask(NodeRequest::Listeners { kind: TopicKind::Channel, names })
+    submit(NodeRequest::Listeners { kind: TopicKind::Channel, names })
 }
 
 /// `PUBSUB SHARDNUMSUB [shardchannel …]`
-pub fn shard_numsub(args: Args<'_>, _: &mut ConnState) -> Handled {
+pub fn shard_numsub(args: Args<'_>, _: &mut ConnState) -> HandlerResult {
     let names = args.rest(2).map(Value::from).collect();
-    ask(NodeRequest::Listeners { kind: TopicKind::Shard, names })
+    submit(NodeRequest::Listeners { kind: TopicKind::Shard, names })
 }
 
 /// `PUBSUB NUMPAT`
-pub fn numpat(_: Args<'_>, _: &mut ConnState) -> Handled {
-    ask(NodeRequest::Patterns)
+pub fn numpat(_: Args<'_>, _: &mut ConnState) -> HandlerResult {
+    submit(NodeRequest::Patterns)
 }
 
 /// `PUBSUB HELP`
@@ -249,7 +262,7 @@ pub fn help(_: Args<'_>, _: &'static [CommandSpec]) -> Result<Reply, Reply> {
 }
 
 /// Refuses a command that RESP2's subscriber mode does not allow.
-pub fn check_listener(conn: &ConnState, spec: &CommandSpec) -> Result<(), Reply> {
+pub fn check_subscriber_mode(conn: &ConnState, spec: &CommandSpec) -> Result<(), Reply> {
     const ALLOWED: [&str; 9] = [
         "subscribe",
         "unsubscribe",
@@ -261,7 +274,7 @@ pub fn check_listener(conn: &ConnState, spec: &CommandSpec) -> Result<(), Reply>
         "quit",
         "reset",
     ];
-    if conn.only_listens() && !ALLOWED.contains(&spec.name) {
+    if conn.is_resp2_subscriber() && !ALLOWED.contains(&spec.name) {
         return Err(Reply::error(format!(
             "ERR Can't execute '{}': only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT / RESET \
              are allowed in this context",

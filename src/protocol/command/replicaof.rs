@@ -7,9 +7,9 @@
 use nodesync_commands::SourceChange;
 use nodesync_commands::table::{Args, Reply, not_allowed_yet, parse_u64, syntax_error};
 
-use crate::command::connection::ask;
+use crate::command::connection::submit;
 use crate::command::node_request::NodeRequest;
-use crate::command::spec::Handled;
+use crate::command::spec::HandlerResult;
 use crate::connection::state::ConnState;
 
 /// The arguments, for COMMAND DOCS.
@@ -20,7 +20,7 @@ pub const SYNTAX: &str = "<(host port [FENCE|COPY|KEEP] [REVISION revision])|\
 const HOST_BYTES_MAX: usize = 255;
 
 /// `REPLICAOF`, with the arguments of [`SYNTAX`].
-pub fn replicaof(args: Args<'_>, conn: &mut ConnState) -> Handled {
+pub fn replicaof(args: Args<'_>, conn: &mut ConnState) -> HandlerResult {
     // Look for REVISION only from four words on: a host may have the name `revision`.
     let (count, revision) = match args.count() {
         count @ 4.. if args.is(count - 2, "revision") => {
@@ -49,7 +49,7 @@ pub fn replicaof(args: Args<'_>, conn: &mut ConnState) -> Handled {
     if !conn.may_log(&command) {
         return Err(not_allowed_yet());
     }
-    ask(NodeRequest::Follow(command.to_vec().into()))
+    submit(NodeRequest::Follow(command.to_vec().into()))
 }
 
 fn host(word: &[u8]) -> Result<String, Reply> {

@@ -3,9 +3,9 @@
 
 use nodesync_commands::table::{Args, Reply, integer, misused};
 
-use crate::command::connection::ask;
+use crate::command::connection::submit;
 use crate::command::node_request::NodeRequest;
-use crate::command::spec::Handled;
+use crate::command::spec::HandlerResult;
 use crate::command::step::{ScriptCall, Step};
 use crate::connection::state::ConnState;
 
@@ -68,6 +68,6 @@ pub(super) fn check_flush(args: Args<'_>, complaint: &'static str) -> Result<(),
 }
 
 /// `SCRIPT KILL`
-pub fn kill(_: Args<'_>, _: &mut ConnState) -> Handled {
-    ask(NodeRequest::KillScript { is_function: false })
+pub fn kill(_: Args<'_>, _: &mut ConnState) -> HandlerResult {
+    submit(NodeRequest::KillScript { is_function: false })
 }

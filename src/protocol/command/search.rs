@@ -14,12 +14,12 @@ use nodesync_commands::{
     drop_documents_words, search_row,
 };
 
-use crate::command::connection::ask;
+use crate::command::connection::submit;
 use crate::command::node_request::NodeRequest;
 use crate::command::rights::{changeable_prefixes, readable_patterns};
 use crate::command::search_call::{SearchCall, SearchQuery};
 use crate::command::search_config::add_defaults;
-use crate::command::spec::{CommandSpec, Handled, Handler};
+use crate::command::spec::{CommandSpec, Handler, HandlerResult};
 use crate::connection::state::ConnState;
 use crate::framing::Protocol;
 
@@ -45,7 +45,7 @@ pub fn variant(spec: &'static CommandSpec, args: Args<'_>) -> &'static CommandSp
     drop_documents_row(spec.name, args).map_or(spec, |position| &DROP_DOCUMENTS[position])
 }
 
-fn call(args: Args<'_>, conn: &mut ConnState, table: &'static [CommandSpec]) -> Handled {
+fn call(args: Args<'_>, conn: &mut ConnState, table: &'static [CommandSpec]) -> HandlerResult {
     if args.end() > REQUEST_BYTES_MAX {
         let text = format!("ERR a command of search may have at most {REQUEST_BYTES_MAX} bytes");
         return Err(Reply::error(text));
@@ -94,5 +94,5 @@ fn call(args: Args<'_>, conn: &mut ConnState, table: &'static [CommandSpec]) -> 
         is_resp3,
         announces_redis_8,
     };
-    ask(NodeRequest::Search(Arc::new(call)))
+    submit(NodeRequest::Search(Arc::new(call)))
 }

@@ -5,9 +5,9 @@ use bytes::Bytes;
 use nodesync_commands::table::{Args, Reply, syntax_error};
 use nodesync_search::words::DEFAULT_OPTIONS;
 
-use crate::command::connection::{ask, now};
+use crate::command::connection::{reply_now, submit};
 use crate::command::node_request::NodeRequest;
-use crate::command::spec::Handled;
+use crate::command::spec::HandlerResult;
 use crate::connection::state::ConnState;
 use crate::framing::Protocol;
 use crate::server::parameters::Parameters;
@@ -36,7 +36,7 @@ const OPTIONS: [(&str, &str); 18] = [
 ];
 
 /// `FT.CONFIG GET|HELP option`, `FT.CONFIG SET option value`
-pub fn ft_config(args: Args<'_>, conn: &mut ConnState) -> Handled {
+pub fn ft_config(args: Args<'_>, conn: &mut ConnState) -> HandlerResult {
     let config = &conn.server_info.config;
     if args.is(1, "set") {
         return set(args, config);
@@ -62,14 +62,14 @@ pub fn ft_config(args: Args<'_>, conn: &mut ConnState) -> Handled {
         pairs.push((row[0].clone(), Reply::Map(details.collect())));
         rows.push(Reply::Array(row));
     }
-    now(if conn.profile.protocol == Protocol::Resp3 {
+    reply_now(if conn.profile.protocol == Protocol::Resp3 {
         Reply::Map(pairs)
     } else {
         Reply::Array(rows)
     })
 }
 
-fn set(args: Args<'_>, config: &Parameters) -> Handled {
+fn set(args: Args<'_>, config: &Parameters) -> HandlerResult {
     let found = OPTIONS.iter().find(|(option, _)| args.is(2, option));
     let (_, name) = found.ok_or_else(|| Reply::error("Invalid option"))?;
     let value = match args.count() {
@@ -78,7 +78,9 @@ fn set(args: Args<'_>, config: &Parameters) -> Handled {
         _ => return Err(syntax_error()),
     };
     let change = config.parse(name.as_bytes(), value);
-    ask(NodeRequest::Configure(vec![change.map_err(|text| Reply::error(format!("ERR {text}")))?]))
+    submit(NodeRequest::Configure(vec![
+        change.map_err(|text| Reply::error(format!("ERR {text}")))?,
+    ]))
 }
 
 /// Inserts this node's default DIALECT and TIMEOUT into the words of the query `name`.

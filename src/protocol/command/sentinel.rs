@@ -7,9 +7,9 @@
 use nodesync_base::types::TopicKind;
 use nodesync_commands::table::{Args, Reply, unknown_command};
 
-use crate::command::connection::{ask, now};
+use crate::command::connection::{reply_now, submit};
 use crate::command::node_request::NodeRequest;
-use crate::command::spec::{CommandSpec, Handled};
+use crate::command::spec::{CommandSpec, HandlerResult};
 use crate::connection::state::ConnState;
 use crate::server::sentinel::SentinelQuery;
 
@@ -56,13 +56,13 @@ fn check_enabled(args: Args<'_>, conn: &ConnState) -> Result<(), Reply> {
 }
 
 /// `SENTINEL MYID`
-pub fn my_id(args: Args<'_>, conn: &mut ConnState) -> Handled {
+pub fn my_id(args: Args<'_>, conn: &mut ConnState) -> HandlerResult {
     check_enabled(args, conn)?;
-    ask(NodeRequest::Sentinel(SentinelQuery::MyId))
+    submit(NodeRequest::Sentinel(SentinelQuery::MyId))
 }
 
 /// `SENTINEL MASTERS`
-pub fn masters(args: Args<'_>, conn: &mut ConnState) -> Handled {
+pub fn masters(args: Args<'_>, conn: &mut ConnState) -> HandlerResult {
     check_enabled(args, conn)?;
     // StackExchange.Redis sends this probe to every server whenever it reads the roles. After a
     // successful reply, version 2 takes the node for a Sentinel, and sends it no commands until
@@ -70,13 +70,13 @@ pub fn masters(args: Args<'_>, conn: &mut ConnState) -> Handled {
     if conn.profile.is_stack_exchange() {
         return Err(Reply::error("ERR StackExchange.Redis needs --sentinel-port for Sentinel"));
     }
-    ask(NodeRequest::Sentinel(SentinelQuery::Masters))
+    submit(NodeRequest::Sentinel(SentinelQuery::Masters))
 }
 
 /// Submits the query to the node, if the request names this group's master.
-pub fn ask_by_name(args: Args<'_>, conn: &ConnState, query: SentinelQuery) -> Handled {
+pub fn submit_by_name(args: Args<'_>, conn: &ConnState, query: SentinelQuery) -> HandlerResult {
     check_name(args, conn)?;
-    ask(NodeRequest::Sentinel(query))
+    submit(NodeRequest::Sentinel(query))
 }
 
 fn check_name(args: Args<'_>, conn: &ConnState) -> Result<(), Reply> {
@@ -86,20 +86,20 @@ fn check_name(args: Args<'_>, conn: &ConnState) -> Result<(), Reply> {
 }
 
 /// `SENTINEL GET-MASTER-ADDR-BY-NAME name`
-pub fn master_address(args: Args<'_>, conn: &mut ConnState) -> Handled {
+pub fn master_address(args: Args<'_>, conn: &mut ConnState) -> HandlerResult {
     check_enabled(args, conn)?;
     if check_name(args, conn).is_err() {
-        return now(Reply::NullArray);
+        return reply_now(Reply::NullArray);
     }
     // Without a master, no single reply sends all clients to the next sentinel: Predis gives up
     // after null, and redis-rb 4 after an error. Only redis-rb writes the command in lower case.
     let prefers_null = args.at(0) == b"sentinel";
-    ask(NodeRequest::Sentinel(SentinelQuery::MasterAddress { prefers_null }))
+    submit(NodeRequest::Sentinel(SentinelQuery::MasterAddress { prefers_null }))
 }
 
 /// `SENTINEL FAILOVER name`: always refused. The live node with the highest id leads, and would
 /// take the leadership back at once.
-pub fn failover(args: Args<'_>, conn: &mut ConnState) -> Handled {
+pub fn failover(args: Args<'_>, conn: &mut ConnState) -> HandlerResult {
     check_name(args, conn)?;
     Err(Reply::error(
         "NOGOODSLAVE the live node with the highest id leads, and would take the leadership back: \

@@ -6,19 +6,19 @@ use nodesync_base::types::groups::{GroupStep, Order, SlotRange};
 use nodesync_commands::table::{Args, Reply, not_allowed_yet, parse_u64, syntax_error};
 use nodesync_commands::{Command, Group, GroupStepExt};
 
-use super::connection::ask;
-use super::spec::Handled;
+use super::connection::submit;
+use super::spec::HandlerResult;
 use crate::command::node_request::NodeRequest;
 use crate::connection::state::ConnState;
 
 /// `SLOTS LIST`
-pub fn list(_: Args<'_>, _: &mut ConnState) -> Handled {
-    ask(NodeRequest::Groups)
+pub fn list(_: Args<'_>, _: &mut ConnState) -> HandlerResult {
+    submit(NodeRequest::Groups)
 }
 
 /// `SLOTS MEMORY slots`
-pub fn memory(args: Args<'_>, _: &mut ConnState) -> Handled {
-    ask(NodeRequest::SlotMemory(range(args.at(2))?))
+pub fn memory(args: Args<'_>, _: &mut ConnState) -> HandlerResult {
+    submit(NodeRequest::SlotMemory(range(args.at(2))?))
 }
 
 fn group(word: &[u8]) -> Result<GroupId, Reply> {
@@ -31,7 +31,7 @@ fn range(word: &[u8]) -> Result<SlotRange, Reply> {
 }
 
 /// `SLOTS MOVE slots group [RATE bytes]`: returns once each owner of the slots has logged the move.
-pub fn order(args: Args<'_>, _: &mut ConnState) -> Handled {
+pub fn order(args: Args<'_>, _: &mut ConnState) -> HandlerResult {
     let slots = range(args.at(2))?;
     let to = group(args.at(3))?;
     let rate = match args.count() {
@@ -40,27 +40,27 @@ pub fn order(args: Args<'_>, _: &mut ConnState) -> Handled {
         _ => None,
     };
     let rate = rate.ok_or_else(syntax_error)?;
-    ask(NodeRequest::MoveSlots(GroupStep::Order(Order { slots, to, rate }).command()))
+    submit(NodeRequest::MoveSlots(GroupStep::Order(Order { slots, to, rate }).command()))
 }
 
 /// `SLOTS CANCEL`: ends the moves of all groups. Slots that have moved stay with their new owner.
-pub fn cancel(_: Args<'_>, _: &mut ConnState) -> Handled {
-    ask(NodeRequest::MoveSlots(GroupStep::Cancel("cancelled".into()).command()))
+pub fn cancel(_: Args<'_>, _: &mut ConnState) -> HandlerResult {
+    submit(NodeRequest::MoveSlots(GroupStep::Cancel("cancelled".into()).command()))
 }
 
 /// `SLOTS ACCEPT`: all groups stop reporting the slots that a restore has left empty.
-pub fn accept(_: Args<'_>, conn: &mut ConnState) -> Handled {
-    ask_if_allowed(GroupStep::Accept, conn)
+pub fn accept(_: Args<'_>, conn: &mut ConnState) -> HandlerResult {
+    submit_if_allowed(GroupStep::Accept, conn)
 }
 
 /// `SLOTS REMOVE group`: returns once the group's own log says that it has left.
-pub fn remove(args: Args<'_>, conn: &mut ConnState) -> Handled {
-    ask_if_allowed(GroupStep::Leave(group(args.at(2))?), conn)
+pub fn remove(args: Args<'_>, conn: &mut ConnState) -> HandlerResult {
+    submit_if_allowed(GroupStep::Leave(group(args.at(2))?), conn)
 }
 
-fn ask_if_allowed(step: GroupStep, conn: &ConnState) -> Handled {
+fn submit_if_allowed(step: GroupStep, conn: &ConnState) -> HandlerResult {
     if !conn.may_log(&Command::Group(Group { step: Box::new(step.clone()) })) {
         return Err(not_allowed_yet());
     }
-    ask(NodeRequest::MoveSlots(step.command()))
+    submit(NodeRequest::MoveSlots(step.command()))
 }

@@ -29,7 +29,7 @@ impl Response {
 }
 
 /// The result of a handler that runs on the connection. An error is the reply.
-pub(super) type Handled = Result<Response, Reply>;
+pub(super) type HandlerResult = Result<Response, Reply>;
 
 /// The function that serves a command.
 #[derive(Clone, Copy)]
@@ -39,11 +39,11 @@ pub enum Handler {
     /// Parses a command that needs the Lua interpreter.
     Script(fn(Args<'_>) -> Result<Step, Reply>),
     /// Runs at once, on the state of the connection.
-    Session(fn(Args<'_>, &mut ConnState) -> Handled),
+    Session(fn(Args<'_>, &mut ConnState) -> HandlerResult),
     /// Answers from the table of commands alone.
     Catalog(fn(Args<'_>, &'static [CommandSpec]) -> Result<Reply, Reply>),
     /// Runs at once, on the state of the connection and the table of commands (ACL).
-    Access(fn(Args<'_>, &mut ConnState, &'static [CommandSpec]) -> Handled),
+    Access(fn(Args<'_>, &mut ConnState, &'static [CommandSpec]) -> HandlerResult),
     /// WITH: its first argument is the mode, and the rest is a store command.
     With,
     /// MULTI, EXEC, DISCARD, WATCH or UNWATCH, which the connection handles itself.
@@ -90,7 +90,12 @@ pub trait CommandSpecExt {
     fn acts_on_keys_alone(&self) -> bool;
 
     /// Runs a command that needs neither the store nor the Lua interpreter.
-    fn run(&self, args: Args<'_>, conn: &mut ConnState, table: &'static [CommandSpec]) -> Handled;
+    fn run(
+        &self,
+        args: Args<'_>,
+        conn: &mut ConnState,
+        table: &'static [CommandSpec],
+    ) -> HandlerResult;
 
     /// True for PUBLISH and SPUBLISH.
     fn publishes(&self) -> bool;
@@ -120,7 +125,12 @@ impl CommandSpecExt for CommandSpec {
         self.may_be_queued() && !self.runs_at_once() && !self.is_for_operators() && !reaches_further
     }
 
-    fn run(&self, args: Args<'_>, conn: &mut ConnState, table: &'static [CommandSpec]) -> Handled {
+    fn run(
+        &self,
+        args: Args<'_>,
+        conn: &mut ConnState,
+        table: &'static [CommandSpec],
+    ) -> HandlerResult {
         match self.handler {
             Handler::Session(run) => run(args, conn),
             Handler::Access(run) => run(args, conn, table),

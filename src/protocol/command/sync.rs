@@ -3,34 +3,34 @@
 
 use nodesync_commands::table::{Args, Reply, syntax_error};
 
-use crate::command::connection::{ask, now};
+use crate::command::connection::{reply_now, submit};
 use crate::command::node_request::{NodeRequest, RdbContent};
-use crate::command::spec::Handled;
+use crate::command::spec::HandlerResult;
 use crate::connection::state::ConnState;
 
 /// `REPLCONF [option value ...]`
-pub fn replconf(args: Args<'_>, conn: &mut ConnState) -> Handled {
+pub fn replconf(args: Args<'_>, conn: &mut ConnState) -> HandlerResult {
     if args.count().is_multiple_of(2) {
         return Err(syntax_error());
     }
     (1..args.count()).step_by(2).try_for_each(|at| conn.replication.set(args, at))?;
-    now(Reply::OK)
+    reply_now(Reply::OK)
 }
 
 /// `SYNC`
-pub fn sync(_: Args<'_>, conn: &mut ConnState) -> Handled {
+pub fn sync(_: Args<'_>, conn: &mut ConnState) -> HandlerResult {
     if !conn.replication.is_rdb_only && !conn.replication.wants_functions_only {
         // A server falls back to SYNC after a refused PSYNC. Refuse that too: the file for tools
         // may have data that the server cannot load, and it would have emptied itself for nothing.
         let refusal = || Reply::error("ERR SYNC serves only tools: a replica uses PSYNC");
-        return ask(NodeRequest::Psync(Box::new(conn.replication.sync().ok_or_else(refusal)?)));
+        return submit(NodeRequest::Psync(Box::new(conn.replication.sync().ok_or_else(refusal)?)));
     }
     let only_functions = conn.replication.wants_functions_only;
-    ask(NodeRequest::Rdb(if only_functions { RdbContent::Functions } else { RdbContent::All }))
+    submit(NodeRequest::Rdb(if only_functions { RdbContent::Functions } else { RdbContent::All }))
 }
 
 /// `PSYNC replicationid offset`
-pub fn psync(args: Args<'_>, conn: &mut ConnState) -> Handled {
+pub fn psync(args: Args<'_>, conn: &mut ConnState) -> HandlerResult {
     // With the option FAILOVER, a master asks its replica to take over.
     if args.count() > 3 {
         return Err(Reply::error("ERR PSYNC takes no options: use nodesync migrate to switch"));
@@ -38,5 +38,5 @@ pub fn psync(args: Args<'_>, conn: &mut ConnState) -> Handled {
     if conn.replication.is_rdb_only || conn.replication.wants_functions_only {
         return Err(Reply::error("ERR PSYNC sends all data and all writes: use SYNC for a file"));
     }
-    ask(NodeRequest::Psync(Box::new(conn.replication.psync(args))))
+    submit(NodeRequest::Psync(Box::new(conn.replication.psync(args))))
 }

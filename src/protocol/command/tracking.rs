@@ -9,15 +9,15 @@ use std::ops::Bound;
 use nodesync_base::types::Value;
 use nodesync_commands::table::{Args, Reply, check_len, excerpt, integer, syntax_error};
 
-use crate::command::connection::{ask, now};
+use crate::command::connection::{reply_now, submit};
 use crate::command::node_request::NodeRequest;
-use crate::command::spec::Handled;
+use crate::command::spec::HandlerResult;
 use crate::connection::state::ConnState;
 use crate::connection::tracking::{Choice, Tracking};
 
 /// `CLIENT TRACKING ON|OFF [REDIRECT id] [PREFIX prefix …] [BCAST] [OPTIN] [OPTOUT] [NOLOOP]`
-pub fn tracking(args: Args<'_>, conn: &mut ConnState) -> Handled {
-    let options = Options::parse(args)?;
+pub fn tracking(args: Args<'_>, conn: &mut ConnState) -> HandlerResult {
+    let options = TrackingArguments::parse(args)?;
     let wanted = if args.is(2, "on") {
         Some(options.tracking(conn)?)
     } else if args.is(2, "off") {
@@ -27,14 +27,14 @@ pub fn tracking(args: Args<'_>, conn: &mut ConnState) -> Handled {
     };
     // A Sentinel has no keys, and BCAST would reveal those of the node. But rueidis needs an OK.
     if conn.profile.is_at_sentinel_port {
-        return now(Reply::OK);
+        return reply_now(Reply::OK);
     }
-    ask(NodeRequest::Track(wanted))
+    submit(NodeRequest::Track(wanted))
 }
 
 /// The options of CLIENT TRACKING as they stand in the request.
 #[derive(Default)]
-struct Options<'a> {
+struct TrackingArguments<'a> {
     redirect: Option<u64>,
     prefixes: Vec<&'a [u8]>,
     broadcasts: bool,
@@ -43,9 +43,9 @@ struct Options<'a> {
     no_loop: bool,
 }
 
-impl<'a> Options<'a> {
-    fn parse(args: Args<'a>) -> Result<Options<'a>, Reply> {
-        let mut options = Options::default();
+impl<'a> TrackingArguments<'a> {
+    fn parse(args: Args<'a>) -> Result<TrackingArguments<'a>, Reply> {
+        let mut options = TrackingArguments::default();
         let mut index = 3;
         while index < args.count() {
             let has_value = index + 1 < args.count();
@@ -95,16 +95,16 @@ impl<'a> Options<'a> {
             (false, true) => Choice::OptOut,
             (false, false) => Choice::All,
         };
-        let held = conn.caching.tracking.as_ref();
-        if held.is_some_and(|held| held.prefixes.is_some() != self.broadcasts) {
+        let present = conn.caching.tracking.as_ref();
+        if present.is_some_and(|present| present.prefixes.is_some() != self.broadcasts) {
             return error(
                 "ERR You can't switch BCAST mode on/off before disabling tracking for this \
                  client, and then re-enabling it with a different mode.",
             );
         }
         let has_switched =
-            |held: Choice| held != choice && held != Choice::All && choice != Choice::All;
-        if held.is_some_and(|held| has_switched(held.choice)) {
+            |present: Choice| present != choice && present != Choice::All && choice != Choice::All;
+        if present.is_some_and(|present| has_switched(present.choice)) {
             return error(
                 "ERR You can't switch OPTIN/OPTOUT mode before disabling tracking for this \
                  client, and then re-enabling it with a different mode.",
@@ -112,8 +112,9 @@ impl<'a> Options<'a> {
         }
         let prefixes = match self.broadcasts {
             true => {
-                let held = held.and_then(|held| held.prefixes.clone()).unwrap_or_default();
-                Some(add_prefixes(held, &self.prefixes, conn.server_info.limits.key_bytes_max)?)
+                let present =
+                    present.and_then(|present| present.prefixes.clone()).unwrap_or_default();
+                Some(add_prefixes(present, &self.prefixes, conn.server_info.limits.key_bytes_max)?)
             }
             false => None,
         };
@@ -132,7 +133,7 @@ fn add_prefixes(
     if new.is_empty() {
         return Ok(BTreeSet::from([Value::from(&b""[..])]));
     }
-    let held = prefixes.clone();
+    let present = prefixes.clone();
     for &prefix in new {
         check_len("prefix", prefix, bytes_max)?;
         // No present prefix begins with another, so only the sorted neighbours can overlap with the
@@ -142,9 +143,9 @@ fn add_prefixes(
         let neighbours = [before.next_back(), behind.next()];
         let overlaps = |other: &&Value| prefix.starts_with(other) || other.starts_with(prefix);
         if let Some(other) = neighbours.into_iter().flatten().find(overlaps) {
-            let was_held = held.contains(other);
+            let was_present = present.contains(other);
             let (prefix, other) = (excerpt(prefix), excerpt(other));
-            let what = match was_held {
+            let what = match was_present {
                 true => format!("'{prefix}' overlaps with an existing prefix '{other}'"),
                 // The error names the prefixes in the order of the request.
                 false => format!("'{other}' overlaps with another provided prefix '{prefix}'"),
@@ -159,7 +160,7 @@ fn add_prefixes(
 }
 
 /// `CLIENT CACHING YES|NO`
-pub fn caching(args: Args<'_>, conn: &mut ConnState) -> Handled {
+pub fn caching(args: Args<'_>, conn: &mut ConnState) -> HandlerResult {
     let choice = conn.caching.tracking.as_ref().map(|tracking| tracking.choice);
     let error = |text| Err(Reply::error(text));
     let is_yes = args.is(2, "yes");
@@ -185,15 +186,15 @@ pub fn caching(args: Args<'_>, conn: &mut ConnState) -> Handled {
         }
     }
     conn.caching.is_called = true;
-    now(Reply::OK)
+    reply_now(Reply::OK)
 }
 
 /// `CLIENT GETREDIR`
-pub fn getredir(_: Args<'_>, conn: &mut ConnState) -> Handled {
-    now(Reply::Integer(Tracking::redirect_number(conn.caching.tracking.as_ref())))
+pub fn getredir(_: Args<'_>, conn: &mut ConnState) -> HandlerResult {
+    reply_now(Reply::Integer(Tracking::redirect_number(conn.caching.tracking.as_ref())))
 }
 
 /// `CLIENT TRACKINGINFO`
-pub fn trackinginfo(_: Args<'_>, conn: &mut ConnState) -> Handled {
-    ask(NodeRequest::TrackingInfo { is_called: conn.caching.is_called })
+pub fn trackinginfo(_: Args<'_>, conn: &mut ConnState) -> HandlerResult {
+    submit(NodeRequest::TrackingInfo { is_called: conn.caching.is_called })
 }

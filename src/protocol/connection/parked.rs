@@ -10,9 +10,9 @@ use nodesync_base::types::UnixTime;
 
 use super::calls::{Calls, ParkedCalls};
 use super::node_state::NodeState;
-use super::state::{ConnState, Profile, Replies};
+use super::state::{ConnState, Profile, ReplyMode};
 use super::topics::Topics;
-use super::tracking::Caching;
+use super::tracking::TrackingState;
 use crate::psync::ReplicationOptions;
 use crate::server::audit::AuditedClient;
 use crate::server::info::ServerInfo;
@@ -31,7 +31,7 @@ pub struct ParkedConn {
     has_lost_database: bool,
     has_carried_message: bool,
     has_direct_message: bool,
-    replies: Replies,
+    replies: ReplyMode,
     calls: ParkedCalls,
     replication: ReplicationOptions,
     rare: Option<Box<RareState>>,
@@ -42,7 +42,7 @@ pub struct ParkedConn {
 struct RareState {
     certified_names: Option<Vec<String>>,
     topics: Topics,
-    caching: Caching,
+    caching: TrackingState,
 }
 
 impl ConnState {

@@ -20,12 +20,12 @@ use parking_lot::Mutex;
 use crate::connection::calls::{Answered, Calls};
 use crate::connection::node_state::NodeState;
 use crate::connection::topics::{Listening, Topics};
-use crate::connection::tracking::{Caching, Tracking};
+use crate::connection::tracking::{Tracking, TrackingState};
 use crate::framing::Protocol;
 use crate::framing::push::CHANNEL;
 use crate::framing::resp::Bounds;
 use crate::psync::ReplicationOptions;
-use crate::server::access::{Reason, Refusal};
+use crate::server::access::{AclDenial, Reason};
 use crate::server::audit::{AuditEvent, AuditKind, AuditedClient};
 use crate::server::info::ServerInfo;
 
@@ -167,7 +167,7 @@ impl Profile {
 
 /// Whether the next replies are written (CLIENT REPLY).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Replies {
+pub enum ReplyMode {
     /// All replies are written.
     On,
     /// All replies are dropped until CLIENT REPLY ON.
@@ -224,7 +224,7 @@ pub struct ConnState {
     /// The number of replaced tracking options that the node keeps for the requests in flight.
     pub former_trackings: usize,
     /// Whether the next replies are written.
-    pub(crate) replies: Replies,
+    pub(crate) replies: ReplyMode,
     /// The counts of the commands.
     pub calls: Calls,
     /// The time for which DEBUG SLEEP delays this client.
@@ -234,7 +234,7 @@ pub struct ConnState {
     /// The client's subscriptions.
     pub topics: Topics,
     /// The state of client-side caching (CLIENT TRACKING).
-    pub caching: Caching,
+    pub caching: TrackingState,
     /// The number of commands refused for want of memory.
     pub refused_for_memory: u64,
     /// True if the commands come from a script of the client.
@@ -276,12 +276,12 @@ impl ConnState {
             has_direct_message: false,
             ending_tracking: None,
             former_trackings: 0,
-            replies: Replies::On,
+            replies: ReplyMode::On,
             calls: Calls::default(),
             pause: None,
             replication: ReplicationOptions::default(),
             topics: Topics::default(),
-            caching: Caching::default(),
+            caching: TrackingState::default(),
             refused_for_memory: 0,
             is_script: false,
             server_info,
@@ -336,7 +336,7 @@ impl ConnState {
         }
         // As in Redis, the user stays `default`, and the client may still send AUTH.
         let name = names.first().map_or("", String::as_str);
-        self.note_refusal(Reason::Certificate, b"", name.as_bytes());
+        self.log_denial(Reason::Certificate, b"", name.as_bytes());
         self.audit_login("", name, "NOUSER");
     }
 
@@ -383,10 +383,10 @@ impl ConnState {
     /// True if the next reply is to be written. Each call uses up one reply of CLIENT REPLY SKIP.
     pub fn wants_reply(&mut self) -> bool {
         match self.replies {
-            Replies::On => true,
-            Replies::Off => false,
-            Replies::Skip(left) => {
-                self.replies = if left > 1 { Replies::Skip(left - 1) } else { Replies::On };
+            ReplyMode::On => true,
+            ReplyMode::Off => false,
+            ReplyMode::Skip(left) => {
+                self.replies = if left > 1 { ReplyMode::Skip(left - 1) } else { ReplyMode::On };
                 false
             }
         }
@@ -453,7 +453,7 @@ impl ConnState {
         self.profile.broadcasts =
             tracking.as_ref().is_some_and(|tracking| tracking.prefixes.is_some());
         self.profile.revision += 1;
-        (self.caching, self.ending_tracking) = (Caching::new(tracking), None);
+        (self.caching, self.ending_tracking) = (TrackingState::new(tracking), None);
     }
 
     /// Sets whether READONLY is in effect.
@@ -463,7 +463,7 @@ impl ConnState {
     }
 
     /// True in RESP2's subscriber mode, where a message looks like a reply.
-    pub(crate) fn only_listens(&self) -> bool {
+    pub(crate) fn is_resp2_subscriber(&self) -> bool {
         self.profile.protocol == Protocol::Resp2 && self.profile.topics != [0; 4]
     }
 
@@ -512,12 +512,12 @@ impl ConnState {
     }
 
     /// Records in ACL LOG that `user` was refused `object`.
-    pub(crate) fn note_refusal(&self, reason: Reason, object: &[u8], user: &[u8]) {
+    pub(crate) fn log_denial(&self, reason: Reason, object: &[u8], user: &[u8]) {
         let context = self.context();
         let client = format!("id={} name={}", self.id, self.profile.name);
         // Unauthenticated clients choose these texts, so they are cut.
         let (object, user) = (excerpt(object).into_owned(), excerpt(user).into_owned());
-        let refusal = Refusal { reason, context, object, user, client, at: self.node.clock };
+        let refusal = AclDenial { reason, context, object, user, client, at: self.node.clock };
         self.server_info.access.note(refusal);
     }
 

@@ -83,7 +83,7 @@ impl Tracking {
 
 /// A connection's state of client-side caching.
 #[derive(Debug, Default)]
-pub struct Caching {
+pub struct TrackingState {
     /// The tracking options of the client.
     pub tracking: Option<Tracking>,
     /// True if CLIENT CACHING applies to the next command.
@@ -119,12 +119,12 @@ impl RunKeys {
     }
 }
 
-impl Caching {
+impl TrackingState {
     /// The caching state of a client with these options.
-    pub fn new(tracking: Option<Tracking>) -> Caching {
+    pub fn new(tracking: Option<Tracking>) -> TrackingState {
         let prefixes = tracking.iter().filter_map(|tracking| tracking.prefixes.as_ref()).flatten();
         let prefix_bytes = prefixes.map(name_bytes).sum();
-        Caching { tracking, prefix_bytes, ..Caching::default() }
+        TrackingState { tracking, prefix_bytes, ..TrackingState::default() }
     }
 
     /// True if the client may cache what its next command reads.

@@ -15,7 +15,7 @@ use nodesync_base::values::{
 };
 
 use crate::framing::Protocol;
-use crate::framing::entry_sink::{EntrySink, Position, Section};
+use crate::framing::entry_sink::{EntrySink, Section, SectionStart};
 use crate::framing::number::put_decimal;
 use crate::framing::output::Output;
 use crate::framing::scalars::{put_double, put_header};
@@ -34,14 +34,14 @@ pub struct ElementsWriter {
     /// True if a blank precedes the next entry on a line.
     is_separated: bool,
     /// The start of the next section, while a long entry is partly written.
-    position: Option<Position>,
+    position: Option<SectionStart>,
     /// While cold pages are scanned: a copy of the collection, and the range of entries that the
     /// copy has loaded.
     window: Option<Box<(Collection, Range<usize>)>>,
 }
 
 /// How the entries of a reply are encoded.
-struct Encoder<'s> {
+struct EntryEncoder<'s> {
     protocol: Protocol,
     shown: ReplyFormat,
     kind: Kind,
@@ -130,7 +130,7 @@ impl ElementsWriter {
             (None, entries) => entries.as_mut().and_then(Iterator::next),
         };
         let shapes = collection.stream().map(|stream| stream.shapes());
-        let encoder = Encoder { protocol, shown: *shown, kind: collection.kind(), shapes };
+        let encoder = EntryEncoder { protocol, shown: *shown, kind: collection.kind(), shapes };
         while *count > left_out && out.len() < bytes_max {
             let Some(entry) = next() else { break };
             if protocol == Protocol::Line
@@ -186,7 +186,7 @@ fn put_samples(out: &mut Output, row: RangeRow<'_>, protocol: Protocol) {
     out.extend_from_slice(b"\r\n");
 }
 
-impl<'s> Encoder<'s> {
+impl<'s> EntryEncoder<'s> {
     #[inline]
     fn put(&self, out: &mut impl EntrySink, entry: Entry<'s>) {
         if let Some(shapes) = &self.shapes {
@@ -208,9 +208,9 @@ impl<'s> Encoder<'s> {
         &self,
         out: &mut Output,
         entry: Entry<'s>,
-        mut from: Position,
+        mut from: SectionStart,
         bytes_max: usize,
-    ) -> Option<Position> {
+    ) -> Option<SectionStart> {
         let len = SECTION_LEN_MIN.max((entry.first.len() + entry.second.len()) / SECTIONS_MAX);
         while out.len() < bytes_max {
             let mut section = Section::new(out, from, len);

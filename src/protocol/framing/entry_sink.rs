@@ -40,7 +40,7 @@ impl EntrySink for Output {
 
 /// The offset in an entry at which the next section begins.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Position {
+pub(super) struct SectionStart {
     /// Counts the bytes of the strings, and one more for each string.
     offset: usize,
     /// True within a string that has quotes.
@@ -51,23 +51,23 @@ pub(super) struct Position {
 pub(super) struct Section<'o> {
     out: &'o mut Output,
     offsets: Range<usize>,
-    at: Position,
+    at: SectionStart,
     /// Takes the markup outside the section.
     discarded: Output,
 }
 
 impl Section<'_> {
     /// The section with about `len` bytes from `start` on.
-    pub fn new(out: &mut Output, start: Position, len: usize) -> Section<'_> {
-        let (offsets, at) = (start.offset..start.offset + len, Position { offset: 0, ..start });
+    pub fn new(out: &mut Output, start: SectionStart, len: usize) -> Section<'_> {
+        let (offsets, at) = (start.offset..start.offset + len, SectionStart { offset: 0, ..start });
         Section { out, offsets, at, discarded: Output::default() }
     }
 
     /// Ends the section, after the whole entry was encoded. Returns the start of the next section,
     /// if any.
-    pub fn finish(self) -> Option<Position> {
+    pub fn finish(self) -> Option<SectionStart> {
         let offset = self.offsets.end;
-        (self.at.offset >= offset).then_some(Position { offset, ..self.at })
+        (self.at.offset >= offset).then_some(SectionStart { offset, ..self.at })
     }
 
     /// Moves to the end of a string, and returns its bytes within the section.
@@ -125,7 +125,7 @@ mod tests {
         put_entry(&mut whole);
         let whole = whole.take();
         for len in 1..70 {
-            let (mut out, mut next) = (Output::default(), Some(Position::default()));
+            let (mut out, mut next) = (Output::default(), Some(SectionStart::default()));
             while let Some(start) = next {
                 let mut section = Section::new(&mut out, start, len);
                 put_entry(&mut section);

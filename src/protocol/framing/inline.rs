@@ -4,7 +4,7 @@
 
 use nodesync_commands::table::Span;
 
-use crate::framing::quotes::{Original, is_quote, unquote_at};
+use crate::framing::quotes::{OriginalLine, is_quote, unquote_at};
 
 /// Reads one inline command from the front of the unread bytes.
 #[derive(Debug, Default)]
@@ -14,7 +14,7 @@ pub struct Inline {
     /// The line's length or its error, cached because the line is unquoted in place and must not be
     /// unquoted twice.
     found: Option<Result<usize, &'static str>>,
-    original: Original,
+    original: OriginalLine,
 }
 
 impl Inline {

@@ -62,7 +62,7 @@ use crate::framing::Protocol;
 use crate::framing::elements::ElementsWriter;
 use crate::framing::number::put_i64;
 use crate::framing::output::Output;
-use crate::framing::quotes::{Original, is_quote, unquote_at};
+use crate::framing::quotes::{OriginalLine, is_quote, unquote_at};
 use crate::framing::scalars::{put_escaped, put_quoted};
 
 /// Reads one line at a time from the front of the unread bytes.
@@ -73,7 +73,7 @@ pub struct Lines {
     /// The result for the current line, cached because the line is unquoted in place and must not
     /// be unquoted twice.
     found: Option<Result<usize, BadLine>>,
-    original: Original,
+    original: OriginalLine,
     /// True if the current line ends with a carriage return.
     pub has_return: bool,
     /// True once a line was consumed. Only the first line can be the request line of HTTP.
@@ -94,7 +94,7 @@ pub enum BadLine {
 /// What a command takes at the end of its line. Positions count words, and the command's name is
 /// word 0.
 #[derive(Clone, Copy, Debug)]
-pub enum Tail {
+pub enum LineTail {
     /// Single words.
     Words,
     /// The rest of the line as one value, from the word at this position on.
@@ -114,7 +114,7 @@ impl Lines {
         unread: &mut [u8],
         spans: &mut Vec<Span>,
         bytes_max: usize,
-        tail_of: fn(&[u8]) -> Tail,
+        tail_of: fn(&[u8]) -> LineTail,
     ) -> Result<Option<usize>, BadLine> {
         if let Some(found) = self.found {
             return found.map(Some);
@@ -174,7 +174,7 @@ fn is_blank(byte: u8) -> bool {
 ///
 /// If the command takes the rest of the line, that rest is the last word. With unbalanced quotes
 /// the result is false, and `spans` has only the first word.
-pub fn split(line: &mut [u8], spans: &mut Vec<Span>, tail_of: fn(&[u8]) -> Tail) -> bool {
+pub fn split(line: &mut [u8], spans: &mut Vec<Span>, tail_of: fn(&[u8]) -> LineTail) -> bool {
     let line = without_return(line);
     let (mut name_at, mut rest_at) = (0, 0);
     let mut at = 0;
@@ -204,9 +204,9 @@ pub fn split(line: &mut [u8], spans: &mut Vec<Span>, tail_of: fn(&[u8]) -> Tail)
         // command is a later word.
         if spans.len() == name_at {
             match tail_of(&line[at..end]) {
-                Tail::Command(place) => name_at += place,
-                Tail::Value(place) => rest_at = name_at + place,
-                Tail::Words => {}
+                LineTail::Command(place) => name_at += place,
+                LineTail::Value(place) => rest_at = name_at + place,
+                LineTail::Words => {}
             }
         }
         spans.push(Span::new(at, end));

@@ -188,12 +188,12 @@ mod tests {
     use super::*;
 
     /// A writer that takes at most this many bytes at once.
-    struct Sips {
+    struct SlowWriter {
         most: usize,
         taken: Vec<u8>,
     }
 
-    impl Write for Sips {
+    impl Write for SlowWriter {
         fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
             let len = bytes.len().min(self.most);
             self.taken.extend_from_slice(&bytes[..len]);
@@ -240,7 +240,7 @@ mod tests {
         for shares in [0, 1, 2, 5, 40, 100] {
             for most in [1 << 10, SHARED_BYTES_MIN, 100_001, usize::MAX / 2] {
                 let (mut output, bytes) = mixed(shares);
-                let mut writer = Sips { most, taken: Vec::new() };
+                let mut writer = SlowWriter { most, taken: Vec::new() };
                 while !output.is_empty() {
                     let before = output.len();
                     let written = output.write_to(&mut writer).unwrap();
@@ -279,7 +279,7 @@ mod tests {
     #[test]
     fn a_writer_that_takes_nothing_is_an_error() {
         let (mut output, _) = mixed(2);
-        let error = output.write_to(&mut Sips { most: 0, taken: Vec::new() }).unwrap_err();
+        let error = output.write_to(&mut SlowWriter { most: 0, taken: Vec::new() }).unwrap_err();
         assert_eq!(error.kind(), io::ErrorKind::WriteZero);
     }
 }

@@ -45,7 +45,7 @@ const COLD_PAGES_BYTES: usize = 1 << 20;
 #[derive(Debug, Default)]
 pub struct Parts {
     /// The lists and texts that are partly written, the innermost last.
-    open: Vec<Part>,
+    open: Vec<ReplyPart>,
     protocol: Protocol,
     /// True to hand cold values to a reader thread as a [`ColdReply`], false to read the disk here.
     avoids_disk: bool,
@@ -78,7 +78,7 @@ impl OnDamage {
 }
 
 #[derive(Debug)]
-enum Part {
+enum ReplyPart {
     Items {
         items: vec::IntoIter<Reply>,
         /// True if a blank precedes the next item.
@@ -155,7 +155,7 @@ impl ColdReply {
             return Some(&deferred.read);
         }
         self.parts.open.iter().find_map(|part| match part {
-            Part::Deferred(writer) => Some(&writer.reply.read),
+            ReplyPart::Deferred(writer) => Some(&writer.reply.read),
             _ => None,
         })
     }
@@ -233,17 +233,17 @@ impl Parts {
 
     /// True if the next bytes come from another node, or from a reader thread.
     pub fn awaits_window(&self) -> bool {
-        matches!(self.open.last(), Some(Part::Remote(_) | Part::Cold(_)))
+        matches!(self.open.last(), Some(ReplyPart::Remote(_) | ReplyPart::Cold(_)))
     }
 
     /// True if the next bytes come from a long read that a reader thread has yet to run.
     pub fn awaits_long_read(&self) -> bool {
-        matches!(self.open.last(), Some(Part::Cold(Some(reply))) if reply.is_long())
+        matches!(self.open.last(), Some(ReplyPart::Cold(Some(reply))) if reply.is_long())
     }
 
     /// Takes the cold reply whose bytes come next, until [`Parts::return_cold`].
     pub fn take_cold(&mut self) -> Option<Box<ColdReply>> {
-        if let Some(Part::Cold(reply)) = self.open.last_mut() { reply.take() } else { None }
+        if let Some(ReplyPart::Cold(reply)) = self.open.last_mut() { reply.take() } else { None }
     }
 
     /// Takes a cold reply back from the reader thread, and appends its new window to `out`.
@@ -251,7 +251,7 @@ impl Parts {
         out.append(std::mem::take(&mut reply.window));
         self.open.pop();
         if !reply.parts.is_empty() {
-            self.open.push(Part::Cold(Some(reply)));
+            self.open.push(ReplyPart::Cold(Some(reply)));
         }
     }
 
@@ -269,7 +269,7 @@ impl Parts {
         let parts =
             Parts { protocol: self.protocol, on_damage: OnDamage::Stops, ..Parts::default() };
         let cold = ColdReply { unwritten: Some((shape, reply)), parts, window: Output::default() };
-        self.open.push(Part::Cold(Some(Box::new(cold))));
+        self.open.push(ReplyPart::Cold(Some(Box::new(cold))));
     }
 
     #[cold]
@@ -286,14 +286,14 @@ impl Parts {
             }
             (Some(count), ..) => scalars::put_header(out, b'*', count),
         }
-        self.open.push(Part::Deferred(Box::new(DeferredWriter { reply, shape, written: 0 })));
+        self.open.push(ReplyPart::Deferred(Box::new(DeferredWriter { reply, shape, written: 0 })));
     }
 
     /// Evaluates the deferred read that comes next, or its next window. False if it has stopped at
     /// a damaged block.
     #[cold]
     fn evaluate(&mut self, out: &mut Output, bytes_max: usize) -> bool {
-        let Some(Part::Deferred(writer)) = self.open.last_mut() else { return true };
+        let Some(ReplyPart::Deferred(writer)) = self.open.last_mut() else { return true };
         let (read, shape, first) = (&writer.reply.read, writer.shape, writer.written);
         let count = read.item_count();
         let mut outcomes = if count.is_some() { read.items(first) } else { vec![read.outcome()] };
@@ -326,12 +326,12 @@ impl Parts {
 
     /// The remote reply whose bytes come next.
     pub fn remote(&self) -> Option<&RemoteReply> {
-        if let Some(Part::Remote(handle)) = self.open.last() { Some(handle) } else { None }
+        if let Some(ReplyPart::Remote(handle)) = self.open.last() { Some(handle) } else { None }
     }
 
     /// Continues after a remote reply is fully relayed.
     pub fn end_remote(&mut self) {
-        self.open.pop_if(|part| matches!(part, Part::Remote(_)));
+        self.open.pop_if(|part| matches!(part, ReplyPart::Remote(_)));
     }
 
     /// Writes `reply`. If it is long, writes as much as `out` has space for below `bytes_max`.
@@ -372,7 +372,7 @@ impl Parts {
             }
             (Protocol::Line, Reply::Bulk(value)) if value.len() > TEXT_BYTES => {
                 out.extend_from_slice(b"VALUE: ");
-                self.open.push(Part::Text { value, at: 0, is_quoted: false, end: b"\n" });
+                self.open.push(ReplyPart::Text { value, at: 0, is_quoted: false, end: b"\n" });
             }
             (Protocol::Line, Reply::Streamed(string)) => {
                 out.extend_from_slice(b"VALUE: ");
@@ -381,10 +381,10 @@ impl Parts {
             (Protocol::Line, Reply::Elements(elements)) => {
                 out.extend_from_slice(line::list_label(elements.count));
                 let writer = ElementsWriter::line(elements, true);
-                self.open.push(Part::Elements(writer, b"\n"));
+                self.open.push(ReplyPart::Elements(writer, b"\n"));
             }
-            (_, Reply::Several(replies)) => self.open.push(Part::Several(replies.into_iter())),
-            (_, Reply::Remote(handle)) => self.open.push(Part::Remote(handle)),
+            (_, Reply::Several(replies)) => self.open.push(ReplyPart::Several(replies.into_iter())),
+            (_, Reply::Remote(handle)) => self.open.push(ReplyPart::Remote(handle)),
             (_, Reply::Deferred(deferred)) => self.open_deferred(out, Some(shape), deferred),
             (Protocol::Line, reply) => line::write(out.own(), shape, &reply),
             (_, reply) => self.put_resp(out, reply),
@@ -398,48 +398,48 @@ impl Parts {
             match part {
                 // Write the end even into a full output: it is short, and waiting would cost one
                 // more flush.
-                Part::Items { items, end, .. } if items.as_slice().is_empty() => {
+                ReplyPart::Items { items, end, .. } if items.as_slice().is_empty() => {
                     out.extend_from_slice(end);
                     self.open.pop();
                 }
-                Part::Text { value, at, end, .. } if *at == value.len() => {
+                ReplyPart::Text { value, at, end, .. } if *at == value.len() => {
                     out.extend_from_slice(end);
                     self.open.pop();
                 }
-                Part::Several(replies) if replies.as_slice().is_empty() => _ = self.open.pop(),
-                Part::Elements(writer, end) => {
+                ReplyPart::Several(replies) if replies.as_slice().is_empty() => _ = self.open.pop(),
+                ReplyPart::Elements(writer, end) => {
                     if !writer.write_on(out, self.protocol, bytes_max) {
                         return;
                     }
                     out.extend_from_slice(end);
                     self.open.pop();
                 }
-                Part::Remote(_) | Part::Cold(_) => return,
+                ReplyPart::Remote(_) | ReplyPart::Cold(_) => return,
                 _ if out.len() >= bytes_max => return,
-                Part::Reserved(_) => _ = self.open.pop(),
-                Part::Deferred(_) => {
+                ReplyPart::Reserved(_) => _ = self.open.pop(),
+                ReplyPart::Deferred(_) => {
                     if !self.evaluate(out, bytes_max) {
                         return;
                     }
                 }
-                Part::Streamed(writer) => {
+                ReplyPart::Streamed(writer) => {
                     if writer.write_on(out, self.protocol) {
                         self.open.pop();
                     }
                 }
-                Part::Several(replies) => match replies.next() {
+                ReplyPart::Several(replies) => match replies.next() {
                     Some(reply) if self.protocol == Protocol::Line => {
                         line::write(out.own(), ReplyShape::Plain, &reply);
                     }
                     Some(reply) => self.put_resp(out, reply),
                     None => {}
                 },
-                Part::Items { items, is_separated, .. } => {
+                ReplyPart::Items { items, is_separated, .. } => {
                     let is_separated = std::mem::replace(is_separated, true);
                     let Some(item) = items.next() else { continue };
                     self.put_item(out, item, is_separated);
                 }
-                Part::Text { value, at, is_quoted, .. } => {
+                ReplyPart::Text { value, at, is_quoted, .. } => {
                     let rest = value.content().pieces(*at).next().unwrap_or_default();
                     let part = &rest[..rest.len().min(TEXT_BYTES)];
                     scalars::put_text(out.own(), part, *is_quoted);
@@ -465,11 +465,15 @@ impl Parts {
     }
 
     fn open(&mut self, items: Vec<Reply>, is_separated: bool, end: &'static [u8]) {
-        self.open.push(Part::Items { items: items.into_iter(), is_separated, end });
+        self.open.push(ReplyPart::Items { items: items.into_iter(), is_separated, end });
     }
 
     fn open_streamed(&mut self, string: Streamed, end: &'static [u8]) {
-        self.open.push(Part::Streamed(StreamedWriter { encoder: string.encoder(), string, end }));
+        self.open.push(ReplyPart::Streamed(StreamedWriter {
+            encoder: string.encoder(),
+            string,
+            end,
+        }));
     }
 
     fn put_resp(&mut self, out: &mut Output, reply: Reply) {
@@ -494,13 +498,13 @@ impl Parts {
             }
             Reply::Elements(elements) => {
                 let writer = ElementsWriter::resp(elements, out, resp3);
-                self.open.push(Part::Elements(writer, b""));
+                self.open.push(ReplyPart::Elements(writer, b""));
             }
             Reply::Streamed(string) => {
                 scalars::put_header(out, b'$', string.len());
                 self.open_streamed(string, b"\r\n");
             }
-            Reply::Remote(handle) => self.open.push(Part::Remote(handle)),
+            Reply::Remote(handle) => self.open.push(ReplyPart::Remote(handle)),
             Reply::Deferred(deferred) => self.open_deferred(out, None, deferred),
             other => resp::write(out, &other, resp3),
         }
@@ -514,11 +518,11 @@ impl Parts {
             }
             Reply::Elements(elements) => {
                 out.push(b'[');
-                self.open.push(Part::Elements(ElementsWriter::line(elements, false), b"]"));
+                self.open.push(ReplyPart::Elements(ElementsWriter::line(elements, false), b"]"));
             }
             Reply::Bulk(value) if value.len() > TEXT_BYTES => {
                 out.push(b'"');
-                self.open.push(Part::Text { value, at: 0, is_quoted: true, end: b"\"" });
+                self.open.push(ReplyPart::Text { value, at: 0, is_quoted: true, end: b"\"" });
             }
             Reply::Streamed(string) if string.len() > TEXT_BYTES => {
                 out.push(b'"');
@@ -532,12 +536,14 @@ impl Parts {
     /// Holds working memory until the rest of the reply is written. The output must be full.
     pub fn hold(&mut self, mut reserved: Reserved) {
         reserved.merge(self.take_reserved());
-        self.open.insert(0, Part::Reserved(reserved));
+        self.open.insert(0, ReplyPart::Reserved(reserved));
     }
 
     /// Takes back the memory that [`Parts::hold`] was given.
     pub fn take_reserved(&mut self) -> Reserved {
-        let Some(Part::Reserved(held)) = self.open.first_mut() else { return Reserved::default() };
+        let Some(ReplyPart::Reserved(held)) = self.open.first_mut() else {
+            return Reserved::default();
+        };
         let reserved = std::mem::take(held);
         self.open.remove(0);
         reserved
@@ -545,16 +551,19 @@ impl Parts {
 
     /// The memory of the unwritten rest, without shared values.
     pub fn own_bytes(&self) -> usize {
-        let items = |part: &Part| match part {
+        let items = |part: &ReplyPart| match part {
             // The allocation lives until the last item is written.
-            Part::Items { items, .. } => size_of_val(items.as_slice()),
-            Part::Text { .. } | Part::Elements(..) | Part::Remote(_) | Part::Reserved(_) => 0,
+            ReplyPart::Items { items, .. } => size_of_val(items.as_slice()),
+            ReplyPart::Text { .. }
+            | ReplyPart::Elements(..)
+            | ReplyPart::Remote(_)
+            | ReplyPart::Reserved(_) => 0,
             // An estimate of the encoder's buffers.
-            Part::Streamed(_) => TEXT_BYTES,
-            Part::Cold(Some(cold)) if cold.unwritten.is_none() => COLD_PAGES_BYTES,
-            Part::Cold(_) | Part::Deferred(_) => 0,
+            ReplyPart::Streamed(_) => TEXT_BYTES,
+            ReplyPart::Cold(Some(cold)) if cold.unwritten.is_none() => COLD_PAGES_BYTES,
+            ReplyPart::Cold(_) | ReplyPart::Deferred(_) => 0,
             // Each reply confirms a subscription, in a list of three items.
-            Part::Several(replies) => 4 * size_of_val(replies.as_slice()),
+            ReplyPart::Several(replies) => 4 * size_of_val(replies.as_slice()),
         };
         self.open.iter().map(items).sum()
     }
@@ -563,20 +572,20 @@ impl Parts {
     pub fn for_each_share(&self, visit: &mut impl FnMut(&Value)) {
         for part in &self.open {
             match part {
-                Part::Items { items, .. } => {
+                ReplyPart::Items { items, .. } => {
                     items.as_slice().iter().for_each(|item| item.for_each_share(visit));
                 }
-                Part::Text { value, .. } => visit(value),
-                Part::Streamed(writer) => visit(writer.string.source()),
-                Part::Remote(_) | Part::Reserved(_) => {}
-                Part::Cold(None) => {}
-                Part::Deferred(writer) => writer.reply.read.for_each_share(visit),
-                Part::Cold(Some(cold)) => {
+                ReplyPart::Text { value, .. } => visit(value),
+                ReplyPart::Streamed(writer) => visit(writer.string.source()),
+                ReplyPart::Remote(_) | ReplyPart::Reserved(_) => {}
+                ReplyPart::Cold(None) => {}
+                ReplyPart::Deferred(writer) => writer.reply.read.for_each_share(visit),
+                ReplyPart::Cold(Some(cold)) => {
                     cold.unwritten.iter().for_each(|(_, reply)| reply.for_each_share(visit));
                     cold.parts.for_each_share(visit);
                 }
-                Part::Elements(writer, _) => writer.rest().of.iter().for_each(&mut *visit),
-                Part::Several(replies) => {
+                ReplyPart::Elements(writer, _) => writer.rest().of.iter().for_each(&mut *visit),
+                ReplyPart::Several(replies) => {
                     replies.as_slice().iter().for_each(|reply| reply.for_each_share(visit));
                 }
             }

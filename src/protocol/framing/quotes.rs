@@ -52,9 +52,9 @@ fn unescape(text: &[u8], quote: u8) -> (u8, usize) {
 /// SLOWLOG and MONITOR parse consumed requests again. Without the quotes, they could take a part of
 /// a password for a command.
 #[derive(Debug, Default)]
-pub struct Original(Vec<u8>);
+pub struct OriginalLine(Vec<u8>);
 
-impl Original {
+impl OriginalLine {
     /// Keeps a copy of the line, if unquoting may change it.
     pub fn keep(&mut self, line: &[u8]) {
         if memchr::memchr2(b'"', b'\'', line).is_some() {

@@ -211,9 +211,9 @@ impl Parser {
             [other, ..] => return Err(unexpected('*', *other)),
         };
         match count {
-            Length::Incomplete => Ok(None),
-            Length::TooLong => Err("too big mbulk count string".into()),
-            Length::Is(count, len) => match usize::try_from(count) {
+            LengthLine::Incomplete => Ok(None),
+            LengthLine::TooLong => Err("too big mbulk count string".into()),
+            LengthLine::Is(count, len) => match usize::try_from(count) {
                 // Refuse the count before the spans of that many words cost memory.
                 Ok(count) if count > bounds.arguments_max => {
                     Err(format!("{} multibulk length", bounds.complaint))
@@ -224,7 +224,7 @@ impl Parser {
                     Ok(Some(count.unwrap_or(0)))
                 }
             },
-            Length::NoNumber => Err("invalid multibulk length".into()),
+            LengthLine::NoNumber => Err("invalid multibulk length".into()),
         }
     }
 }
@@ -295,7 +295,7 @@ impl Rest {
 #[inline]
 fn whole_word(unread: &[u8], at: usize, bounds: &Bounds) -> Option<Span> {
     let [b'$', line @ ..] = unread.get(at..)? else { return None };
-    let Length::Is(len, line_len) = length_line(line) else { return None };
+    let LengthLine::Is(len, line_len) = length_line(line) else { return None };
     let len = usize::try_from(len).ok().filter(|len| *len <= bounds.value_bytes_max)?;
     let [b'\r', b'\n', ..] = line.get(line_len..)?.get(len..)? else { return None };
     let start = at + 1 + line_len;
@@ -336,10 +336,10 @@ fn bulk_line(rest: &[u8], bounds: &Bounds) -> Result<Option<(usize, usize)>, Str
         [other, ..] => return Err(unexpected('$', *other)),
     };
     let (number, line_len) = match length_line(line) {
-        Length::Incomplete => return Ok(None),
-        Length::TooLong => return Err("too big bulk count string".into()),
-        Length::Is(number, line_len) => (number, line_len),
-        Length::NoNumber => return Err("invalid bulk length".into()),
+        LengthLine::Incomplete => return Ok(None),
+        LengthLine::TooLong => return Err("too big bulk count string".into()),
+        LengthLine::Is(number, line_len) => (number, line_len),
+        LengthLine::NoNumber => return Err("invalid bulk length".into()),
     };
     let len = usize::try_from(number).map_err(|_| String::from("invalid bulk length"))?;
     // Check the announced length, to refuse a long word before its bytes arrive.
@@ -350,7 +350,7 @@ fn bulk_line(rest: &[u8], bounds: &Bounds) -> Result<Option<(usize, usize)>, Str
 }
 
 /// The result of parsing a `*` or `$` line, after its marker.
-enum Length {
+enum LengthLine {
     Incomplete,
     TooLong,
     NoNumber,
@@ -359,34 +359,34 @@ enum Length {
 }
 
 #[inline(always)] // the call would cost more than a short line
-fn length_line(line: &[u8]) -> Length {
+fn length_line(line: &[u8]) -> LengthLine {
     // Nearly every length is below 100, and a request has one for each word.
     match *line {
-        [ones @ b'0'..=b'9', b'\r', b'\n', ..] => Length::Is((ones - b'0').into(), 3),
+        [ones @ b'0'..=b'9', b'\r', b'\n', ..] => LengthLine::Is((ones - b'0').into(), 3),
         [tens @ b'1'..=b'9', ones @ b'0'..=b'9', b'\r', b'\n', ..] => {
-            Length::Is(((tens - b'0') * 10 + (ones - b'0')).into(), 4)
+            LengthLine::Is(((tens - b'0') * 10 + (ones - b'0')).into(), 4)
         }
         _ => any_length_line(line),
     }
 }
 
 #[inline(never)]
-fn any_length_line(line: &[u8]) -> Length {
+fn any_length_line(line: &[u8]) -> LengthLine {
     let window = &line[..line.len().min(LENGTH_LINE_BYTES_MAX)];
     let Some(end) = window.iter().position(|&byte| byte == b'\r' || byte == b'\n') else {
         return if window.len() < LENGTH_LINE_BYTES_MAX {
-            Length::Incomplete
+            LengthLine::Incomplete
         } else {
-            Length::TooLong
+            LengthLine::TooLong
         };
     };
     match line[end..] {
-        [b'\r'] => Length::Incomplete,
+        [b'\r'] => LengthLine::Incomplete,
         [b'\r', b'\n', ..] => match parse_integer(&line[..end]) {
-            Some(number) => Length::Is(number, end + 2),
-            None => Length::NoNumber,
+            Some(number) => LengthLine::Is(number, end + 2),
+            None => LengthLine::NoNumber,
         },
-        _ => Length::NoNumber,
+        _ => LengthLine::NoNumber,
     }
 }
 

@@ -152,8 +152,8 @@ impl<S: Read + Write> Link<S> {
     pub fn full_copy(&mut self) -> Result<FullCopy<'_, S>, Error> {
         let line = self.reply("PSYNC")?;
         let end = match (line.strip_prefix(b"$EOF:"), line.strip_prefix(b"$")) {
-            (Some(mark), _) => mark.try_into().ok().map(End::Mark),
-            (None, len) => len.and_then(number).map(End::After),
+            (Some(mark), _) => mark.try_into().ok().map(CopyEnd::Mark),
+            (None, len) => len.and_then(number).map(CopyEnd::After),
         };
         let end = end.ok_or(Malformed("a full copy without a length or a mark"))?;
         Ok(FullCopy { link: self, end, ready: 0 })
@@ -215,7 +215,7 @@ impl<S: Read + Write> Link<S> {
                 (b'$', Some(len)) if len > STRING_BYTES_MAX => break,
                 (b'$', Some(len)) => {
                     // The next reply skips the line end after the string.
-                    let mut string = FullCopy { link: self, end: End::After(len), ready: 0 };
+                    let mut string = FullCopy { link: self, end: CopyEnd::After(len), ready: 0 };
                     let mut bytes = Vec::new();
                     string.read_to_end(&mut bytes)?;
                     strings.push(String::from_utf8_lossy(&bytes).into_owned());
@@ -292,7 +292,7 @@ fn position(id: &str, offset: Option<u64>) -> Option<Position> {
 }
 
 /// Where a full copy ends.
-enum End {
+enum CopyEnd {
     /// After this many further bytes.
     After(u64),
     /// Before this random mark. A diskless copy does not know its length in advance.
@@ -304,24 +304,24 @@ enum End {
 /// A connection that closes earlier is an error.
 pub struct FullCopy<'a, S> {
     link: &'a mut Link<S>,
-    end: End,
+    end: CopyEnd,
     /// The number of bytes at the front of the link's buffer that surely belong to the file.
     ready: usize,
 }
 
 impl<S: Read + Write> BufRead for FullCopy<'_, S> {
     fn fill_buf(&mut self) -> io::Result<&[u8]> {
-        while self.ready == 0 && !matches!(self.end, End::After(0)) {
+        while self.ready == 0 && !matches!(self.end, CopyEnd::After(0)) {
             let unread = &self.link.buffer[self.link.start..self.link.end];
             match &mut self.end {
-                End::After(left) => {
+                CopyEnd::After(left) => {
                     self.ready = (unread.len() as u64).min(*left) as usize;
                     *left -= self.ready as u64;
                 }
-                End::Mark(mark) => match memchr::memmem::find(unread, mark) {
+                CopyEnd::Mark(mark) => match memchr::memmem::find(unread, mark) {
                     Some(0) => {
                         self.link.start += ID_LEN;
-                        self.end = End::After(0);
+                        self.end = CopyEnd::After(0);
                         break;
                     }
                     Some(len) => self.ready = len,

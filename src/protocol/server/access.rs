@@ -17,14 +17,14 @@ use crate::server::audit::{AuditLog, AuditedClient};
 use crate::server::renames::Renames;
 
 /// The most entries of ACL LOG (Redis: acllog-max-len).
-const REFUSALS_MAX: usize = 128;
+const ACL_LOG_LEN_MAX: usize = 128;
 
 /// The most memory of ACL LOG, which no limit counts. Each text is cut; the longest is the client's
 /// name.
-const REFUSALS_BYTES_MAX: usize = 512 << 10;
+const ACL_LOG_BYTES_MAX: usize = 512 << 10;
 
 /// An equal denial within this time counts in the same entry.
-const SAME_MILLIS: u64 = 60_000;
+const GROUPING_MS: u64 = 60_000;
 
 /// The ACL users and ACL LOG. All connections of a node share them.
 #[derive(Clone, Debug, Default)]
@@ -40,13 +40,13 @@ pub struct Access {
     pub renames: Renames,
     /// The audit log, if the node runs with `--audit-log`.
     pub audit: Option<Arc<AuditLog>>,
-    refusals: Arc<Mutex<Refusals>>,
+    acl_log: Arc<Mutex<AclLog>>,
 }
 
 #[derive(Debug, Default)]
-struct Refusals {
+struct AclLog {
     /// The entries, the latest first.
-    list: VecDeque<Entry>,
+    list: VecDeque<AclLogEntry>,
     next_id: i64,
     counts: [u64; 6],
 }
@@ -70,7 +70,7 @@ pub enum Reason {
 
 /// One denied request.
 #[derive(Clone, Debug)]
-pub struct Refusal {
+pub struct AclDenial {
     /// The check that has failed.
     pub reason: Reason,
     /// `toplevel`, `multi` inside a transaction, or `lua` inside a script.
@@ -87,17 +87,17 @@ pub struct Refusal {
 
 /// An entry of ACL LOG: equal denials within a short time.
 #[derive(Debug)]
-struct Entry {
+struct AclLogEntry {
     id: i64,
     count: i64,
     since: UnixTime,
     /// The latest of the equal denials.
-    refusal: Refusal,
+    refusal: AclDenial,
 }
 
-impl Entry {
+impl AclLogEntry {
     fn reply(&self, now: UnixTime) -> Reply {
-        let Refusal { reason, context, object, user, client, at } = &self.refusal;
+        let AclDenial { reason, context, object, user, client, at } = &self.refusal;
         let age = now.0.saturating_sub(at.0);
         let time = |at: &UnixTime| Reply::Integer(at.0.cast_signed());
         let fields = [
@@ -136,39 +136,39 @@ impl Access {
 
     /// The number of denials for this reason since the process started.
     pub fn refused(&self, reason: Reason) -> u64 {
-        self.refusals.lock().counts[reason as usize]
+        self.acl_log.lock().counts[reason as usize]
     }
 
     /// Records a denial in ACL LOG.
-    pub(crate) fn note(&self, refusal: Refusal) {
-        let mut refusals = self.refusals.lock();
-        let Refusals { list, next_id, counts } = &mut *refusals;
+    pub(crate) fn note(&self, refusal: AclDenial) {
+        let mut acl_log = self.acl_log.lock();
+        let AclLog { list, next_id, counts } = &mut *acl_log;
         counts[refusal.reason as usize] += 1;
-        let is_same = |entry: &Entry| {
-            let Refusal { reason, context, object, user, at, .. } = &entry.refusal;
+        let is_same = |entry: &AclLogEntry| {
+            let AclDenial { reason, context, object, user, at, .. } = &entry.refusal;
             (reason, context, object, user)
                 == (&refusal.reason, &refusal.context, &refusal.object, &refusal.user)
-                && refusal.at.0.abs_diff(at.0) <= SAME_MILLIS
+                && refusal.at.0.abs_diff(at.0) <= GROUPING_MS
         };
         let known = list.iter().position(is_same).and_then(|place| list.remove(place));
         let entry = known.unwrap_or_else(|| {
             *next_id += 1;
-            Entry { id: *next_id - 1, count: 0, since: refusal.at, refusal: refusal.clone() }
+            AclLogEntry { id: *next_id - 1, count: 0, since: refusal.at, refusal: refusal.clone() }
         });
-        list.push_front(Entry { count: entry.count + 1, refusal, ..entry });
-        list.truncate(REFUSALS_MAX);
+        list.push_front(AclLogEntry { count: entry.count + 1, refusal, ..entry });
+        list.truncate(ACL_LOG_LEN_MAX);
     }
 
     /// The reply to ACL LOG: the latest `count` entries, with their ages at `now`.
     pub(crate) fn log(&self, count: usize, now: UnixTime) -> Reply {
         Reply::Array(
-            self.refusals.lock().list.iter().take(count).map(|entry| entry.reply(now)).collect(),
+            self.acl_log.lock().list.iter().take(count).map(|entry| entry.reply(now)).collect(),
         )
     }
 
     /// ACL LOG RESET.
     pub(crate) fn forget(&self) {
-        let list = std::mem::take(&mut self.refusals.lock().list);
-        drop_and_check(list, 0, REFUSALS_BYTES_MAX, "the log of refusals");
+        let list = std::mem::take(&mut self.acl_log.lock().list);
+        drop_and_check(list, 0, ACL_LOG_BYTES_MAX, "the log of refusals");
     }
 }

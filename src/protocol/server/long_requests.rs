@@ -39,18 +39,18 @@ const IDLE_CHECKS_MAX: u32 = 2;
 
 /// The queue of a node's long requests.
 #[derive(Debug, Default)]
-pub struct LongRequests(Mutex<Admissions>);
+pub struct LongRequests(Mutex<RequestQueue>);
 
 #[derive(Debug, Default)]
-struct Admissions {
+struct RequestQueue {
     /// The requests by their numbers, which follow the order of arrival.
-    all: BTreeMap<u64, Admission>,
+    all: BTreeMap<u64, LongRequest>,
     latest: u64,
     turn: GroupTurn,
 }
 
 #[derive(Debug, Default)]
-struct Admission {
+struct LongRequest {
     /// The bytes that the request may use.
     granted: usize,
     reserved: Reserved,
@@ -91,7 +91,7 @@ impl LongRequests {
         peers: &[(Option<u64>, NodeId)],
         is_behind: bool,
     ) -> Option<u64> {
-        let Admissions { all, turn, .. } = &mut *self.0.lock();
+        let RequestQueue { all, turn, .. } = &mut *self.0.lock();
         let oldest = all.iter().find(|(_, request)| request.needs_turn).map(|(number, _)| *number);
         turn.update(id, peers, oldest, is_behind);
         if oldest.is_some() {
@@ -112,13 +112,13 @@ impl LongRequests {
     }
 }
 
-fn wake_first(all: &BTreeMap<u64, Admission>) {
+fn wake_first(all: &BTreeMap<u64, LongRequest>) {
     if let Some(waker) = all.values().find_map(|request| request.waker.as_ref()) {
         waker.wake_by_ref();
     }
 }
 
-impl Admission {
+impl LongRequest {
     /// Grows the reservation to `bytes`. False if the pool lacks the memory; the pool then wakes
     /// `waker` later.
     fn reserve(
@@ -153,12 +153,12 @@ impl RequestPermit {
     ///
     /// Returns false if the request must wait. Call again when `waker` is woken.
     pub fn grow_to(&mut self, bytes: usize, memory: &Arc<WorkingMemory>, waker: &Waker) -> bool {
-        let Admissions { all, latest, turn } = &mut *self.queue.0.lock();
+        let RequestQueue { all, latest, turn } = &mut *self.queue.0.lock();
         self.set_aside = None;
         let mut own = all.remove(&self.number).unwrap_or_else(|| {
             *latest += 1;
             self.number = *latest;
-            Admission { reserved: memory.empty(Consumer::Request), ..Admission::default() }
+            LongRequest { reserved: memory.empty(Consumer::Request), ..LongRequest::default() }
         });
         let (mut older, eighth) = (all.range(..self.number).peekable(), memory.max() / 8);
         let others: usize = all.values().map(|request| request.granted).sum();
@@ -179,7 +179,7 @@ impl RequestPermit {
         let is_granted = bytes <= own.granted;
         let ends_wait = is_granted && own.waker.is_some();
         let waker = (!is_granted).then(|| waker.clone());
-        all.insert(self.number, Admission { waker, idle_checks: 0, ..own });
+        all.insert(self.number, LongRequest { waker, idle_checks: 0, ..own });
         if ends_wait {
             wake_first(all);
         }
@@ -189,7 +189,7 @@ impl RequestPermit {
     /// Notes that `bytes` of the reservation are allocated, so that the pool does not count them
     /// twice.
     pub fn note_allocated(&self, bytes: usize) {
-        if let Some(Admission { reserved, .. }) = self.queue.0.lock().all.get_mut(&self.number) {
+        if let Some(LongRequest { reserved, .. }) = self.queue.0.lock().all.get_mut(&self.number) {
             reserved.set_unallocated(reserved.bytes().saturating_sub(bytes));
         }
     }
@@ -207,12 +207,12 @@ impl RequestPermit {
 
     /// Notes that the request has arrived whole. It keeps its place however long its answer takes.
     pub fn launch(&mut self) {
-        let Admissions { all, latest, .. } = &mut *self.queue.0.lock();
+        let RequestQueue { all, latest, .. } = &mut *self.queue.0.lock();
         // A request that has stepped aside rejoins without a wait: its bytes exist already.
         if let Some(granted) = self.set_aside.take() {
             *latest += 1;
             self.number = *latest;
-            all.insert(self.number, Admission { granted, ..Admission::default() });
+            all.insert(self.number, LongRequest { granted, ..LongRequest::default() });
         }
         if let Some(own) = all.get_mut(&self.number) {
             own.is_launched = true;

@@ -21,10 +21,10 @@ use parking_lot::Mutex;
 
 use super::event_classes::EventClasses;
 use super::setting::{
-    self, ClientLimit, Declaration, Origin, Setting, SettingValue, TABLE, declared,
+    self, ClientLimit, Declaration, Setting, SettingSource, SettingValue, TABLE, declared,
 };
 use super::setting_kind::COUNT;
-use super::setting_kind::Kind::{Bytes, Number, OneOf, Text, YesNo};
+use super::setting_kind::SettingType::{Bytes, Number, OneOf, Text, YesNo};
 
 /// The name of the eviction policy. CONFIG SET changes it through the log.
 pub(crate) const POLICY: &str = "maxmemory-policy";
@@ -86,7 +86,7 @@ static WITHOUT_EFFECT: &[Declaration] = &[
 ];
 
 /// The origins of the settings that CONFIG SET changes with an effect.
-const APPLIED: &[Origin] = &[Origin::RowFlag, Origin::OwnFlag];
+const APPLIED: &[SettingSource] = &[SettingSource::RowFlag, SettingSource::OwnFlag];
 
 fn changeable() -> impl Iterator<Item = &'static Declaration> {
     declared(APPLIED).chain(WITHOUT_EFFECT)
@@ -127,7 +127,7 @@ const CLIENTS_FLAG: (&str, &str) = ("max-client-memory", "maxmemory-clients");
 
 /// The settings of a node, which all its connections share.
 #[derive(Clone, Default)]
-pub struct Parameters(Arc<Shared>);
+pub struct Parameters(Arc<ParameterValues>);
 
 impl std::fmt::Debug for Parameters {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
@@ -135,7 +135,7 @@ impl std::fmt::Debug for Parameters {
     }
 }
 
-struct Shared {
+struct ParameterValues {
     values: Mutex<BTreeMap<&'static str, String>>,
     /// The numeric value of each row of `TABLE`, so that commands read it without a lock.
     numbers: [AtomicI64; TABLE.len()],
@@ -145,15 +145,15 @@ struct Shared {
     directives: OnceLock<DirectiveParser>,
 }
 
-impl Default for Shared {
-    fn default() -> Shared {
+impl Default for ParameterValues {
+    fn default() -> ParameterValues {
         let mut numbers = std::array::from_fn(|row| {
             let (_, kind, default) = &TABLE[row];
             kind.number(default)
         });
         // Only a node keeps a slow log.
         numbers[setting::SLOWLOG_LOG_SLOWER_THAN.row] = -1;
-        Shared {
+        ParameterValues {
             values: Mutex::default(),
             numbers: numbers.map(AtomicI64::new),
             policies: OnceLock::new(),
@@ -205,7 +205,7 @@ impl Parameters {
 
     /// The applied settings that have no field in the node's `Config`, and so no hand-written flag.
     pub fn without_own_flag() -> impl Iterator<Item = &'static str> {
-        declared(&[Origin::RowFlag]).map(|(name, ..)| *name)
+        declared(&[SettingSource::RowFlag]).map(|(name, ..)| *name)
     }
 
     /// The canonical form of a value for one of the [applied](Parameters::applied) settings.

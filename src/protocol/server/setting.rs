@@ -12,7 +12,7 @@ use nodesync_base::types::units::TimeUnit::{Micros, Millis, Seconds};
 
 use super::event_classes::EventClasses;
 use super::setting_kind::COUNT;
-use super::setting_kind::Kind::{
+use super::setting_kind::SettingType::{
     self, Bytes, BytesOrPercent, Events, Number, OneOf, Percentiles, Text, Time, YesNo, Zone,
 };
 
@@ -24,11 +24,11 @@ pub struct Setting<T> {
 }
 
 /// The name of a setting, its valid values, and its default.
-pub(super) type Declaration = (&'static str, Kind, &'static str);
+pub(super) type Declaration = (&'static str, SettingType, &'static str);
 
 /// The ways in which a setting gets its value.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Origin {
+pub(super) enum SettingSource {
     /// CONFIG SET, and a flag that is made from the row (`src/node/config/parameters.rs`).
     RowFlag,
     /// CONFIG SET, and a flag with a public field in the node's `Config`. That flag takes its
@@ -51,7 +51,7 @@ macro_rules! settings {
 
         pub(super) const TABLE: &[Declaration] = &[$($(($name, $kind, $default),)+)+];
 
-        const ORIGINS: &[Origin] = &[$($((Origin::$origin, $name).0,)+)+];
+        const ORIGINS: &[SettingSource] = &[$($((SettingSource::$origin, $name).0,)+)+];
 
         $($(
             $(#[$doc])+
@@ -152,7 +152,7 @@ settings! {
 }
 
 /// The rows with one of these origins.
-pub(super) fn declared(origins: &[Origin]) -> impl Iterator<Item = &'static Declaration> {
+pub(super) fn declared(origins: &[SettingSource]) -> impl Iterator<Item = &'static Declaration> {
     let rows = TABLE.iter().zip(ORIGINS);
     rows.filter(|(_, origin)| origins.contains(origin)).map(|(row, _)| row)
 }

@@ -12,7 +12,7 @@ use super::event_classes::EventClasses;
 const ZONE_BYTES_MAX: usize = 63;
 
 /// The values that a setting takes.
-pub(super) enum Kind {
+pub(super) enum SettingType {
     YesNo,
     /// An integer from the first bound to the second, both included.
     Number(i64, i64),
@@ -32,11 +32,13 @@ pub(super) enum Kind {
     Text,
 }
 
-use Kind::{Bytes, BytesOrPercent, Events, Number, OneOf, Percentiles, Text, Time, YesNo, Zone};
+use SettingType::{
+    Bytes, BytesOrPercent, Events, Number, OneOf, Percentiles, Text, Time, YesNo, Zone,
+};
 
-pub(super) const COUNT: Kind = Number(0, i64::MAX);
+pub(super) const COUNT: SettingType = Number(0, i64::MAX);
 
-impl Kind {
+impl SettingType {
     /// A canonical value as a number. For a text, the number only tells whether the text is empty.
     pub fn number(&self, value: &str) -> i64 {
         match self {

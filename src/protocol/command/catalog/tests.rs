@@ -28,7 +28,7 @@ fn with_words<T>(request: &str, see: impl FnOnce(Args<'_>) -> T) -> T {
 }
 
 /// The answer to COMMAND GETKEYSANDFLAGS.
-fn answer(call: &str) -> Answer {
+fn answer(call: &str) -> CatalogResult {
     let request = format!("command getkeysandflags {call}");
     with_words(&request, |args| command_getkeysandflags(args, TABLE))
 }

@@ -13,7 +13,7 @@ use Handler::{Catalog, Session};
 /// The handler that submits a [`ShardQuery`] to the node.
 macro_rules! shard {
     ($query:ident) => {
-        Session(|_, _| con::ask(NodeRequest::Shard(ShardQuery::$query)))
+        Session(|_, _| con::submit(NodeRequest::Shard(ShardQuery::$query)))
     };
 }
 

@@ -11,9 +11,9 @@ use Handler::{Catalog, Session};
 const MATCH: OptionValue =
     OptionValue { name: "match", from: 3, values: &[("match", 1), ("count", 1), ("block", 1)] };
 
-const LISTEN: &str = "pubsub noscript loading stale";
-const ASK: &str = "pubsub loading stale";
-const SAY: &str = "pubsub loading stale fast";
+const SUBSCRIBE: &str = "pubsub noscript loading stale";
+const QUERY: &str = "pubsub loading stale";
+const PUBLISH: &str = "pubsub loading stale fast";
 
 #[rustfmt::skip]
 pub static PUBSUB: &[CommandSpec] = &[
@@ -22,51 +22,51 @@ pub static PUBSUB: &[CommandSpec] = &[
         .shows(ShownKeys::Matching(Begin::Behind(MATCH)))
         .syntax("SINCE index [MATCH pattern] [COUNT count] [BLOCK milliseconds] [COMMANDS] \
             [CLUSTER]"),
-    spec("psubscribe", -2, LISTEN, NO_KEY, Session(ps::psubscribe), "pubsub",
+    spec("psubscribe", -2, SUBSCRIBE, NO_KEY, Session(ps::psubscribe), "pubsub",
         "Listens for messages published to channels that match one or more patterns.")
         .channels(Channels::Patterns).syntax("pattern..."),
-    spec("publish", 3, SAY, NO_KEY, Session(ps::publish), "pubsub",
+    spec("publish", 3, PUBLISH, NO_KEY, Session(ps::publish), "pubsub",
         "Posts a message to a channel.").rest_at(2)
         .channels(Channels::First).syntax("channel message"),
     spec("pubsub", -2, "", NO_KEY, Catalog(cat::help), "pubsub",
         "Groups the commands about channels and their subscribers."),
-    spec("punsubscribe", -1, LISTEN, NO_KEY, Session(ps::punsubscribe), "pubsub",
+    spec("punsubscribe", -1, SUBSCRIBE, NO_KEY, Session(ps::punsubscribe), "pubsub",
         "Stops listening to messages published to channels that match one or more patterns.")
         .channels(Channels::Left).syntax("[pattern...]"),
-    spec("spublish", 3, SAY, &[key(1, "RO access")], Session(ps::spublish), "pubsub",
+    spec("spublish", 3, PUBLISH, &[key(1, "RO access")], Session(ps::spublish), "pubsub",
         "Posts a message to a shard channel.").rest_at(2)
         .channels(Channels::First).syntax("shardchannel message"),
-    spec("ssubscribe", -2, LISTEN, &[keys_from(1, "RO access")], Session(ps::ssubscribe), "pubsub",
+    spec("ssubscribe", -2, SUBSCRIBE, &[keys_from(1, "RO access")], Session(ps::ssubscribe), "pubsub",
         "Listens for messages published to shard channels.")
         .channels(Channels::All).syntax("shardchannel..."),
-    spec("subscribe", -2, LISTEN, NO_KEY, Session(ps::subscribe), "pubsub",
+    spec("subscribe", -2, SUBSCRIBE, NO_KEY, Session(ps::subscribe), "pubsub",
         "Listens for messages published to channels.")
         .channels(Channels::All).syntax("channel..."),
-    spec("sunsubscribe", -1, LISTEN, &[keys_from(1, "RO access")],
+    spec("sunsubscribe", -1, SUBSCRIBE, &[keys_from(1, "RO access")],
         Session(ps::sunsubscribe), "pubsub",
         "Stops listening to messages posted to shard channels.")
         .channels(Channels::Left).syntax("[shardchannel...]"),
-    spec("unsubscribe", -1, LISTEN, NO_KEY, Session(ps::unsubscribe), "pubsub",
+    spec("unsubscribe", -1, SUBSCRIBE, NO_KEY, Session(ps::unsubscribe), "pubsub",
         "Stops listening to messages posted to channels.")
         .channels(Channels::Left).syntax("[channel...]"),
 ];
 
 #[rustfmt::skip]
 pub static FAMILY: &[CommandSpec] = &[
-    spec("pubsub|channels", -2, ASK, NO_KEY, Session(ps::channels), "pubsub",
+    spec("pubsub|channels", -2, QUERY, NO_KEY, Session(ps::channels), "pubsub",
         "Returns the active channels.")
         .syntax("[pattern]"),
     spec("pubsub|help", 2, "loading stale", NO_KEY, Catalog(ps::help), "pubsub",
         "Returns helpful text about the different subcommands."),
-    spec("pubsub|numpat", 2, ASK, NO_KEY, Session(ps::numpat), "pubsub",
+    spec("pubsub|numpat", 2, QUERY, NO_KEY, Session(ps::numpat), "pubsub",
         "Returns a count of unique pattern subscriptions."),
-    spec("pubsub|numsub", -2, ASK, NO_KEY, Session(ps::numsub), "pubsub",
+    spec("pubsub|numsub", -2, QUERY, NO_KEY, Session(ps::numsub), "pubsub",
         "Returns a count of subscribers to channels.")
         .syntax("[channel...]"),
-    spec("pubsub|shardchannels", -2, ASK, NO_KEY, Session(ps::shard_channels), "pubsub",
+    spec("pubsub|shardchannels", -2, QUERY, NO_KEY, Session(ps::shard_channels), "pubsub",
         "Returns the active shard channels.")
         .syntax("[pattern]"),
-    spec("pubsub|shardnumsub", -2, ASK, NO_KEY, Session(ps::shard_numsub), "pubsub",
+    spec("pubsub|shardnumsub", -2, QUERY, NO_KEY, Session(ps::shard_numsub), "pubsub",
         "Returns the count of subscribers of shard channels.")
         .syntax("[shardchannel...]"),
 ];

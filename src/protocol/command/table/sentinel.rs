@@ -15,7 +15,7 @@ use Handler::{Catalog, Session};
 /// The handler of a subcommand whose argument is the master's name.
 macro_rules! by_name {
     ($query:ident) => {
-        Session(|args, conn| sentinel::ask_by_name(args, conn, SentinelQuery::$query))
+        Session(|args, conn| sentinel::submit_by_name(args, conn, SentinelQuery::$query))
     };
 }
 
