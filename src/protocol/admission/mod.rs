@@ -65,7 +65,7 @@ impl Refused<'_> {
             Refused::Denied(spec, denied) => {
                 let user = conn.profile.user.name();
                 if is_final {
-                    conn.log_denial(denied.reason, denied.object, user.as_bytes());
+                    conn.note_refusal(denied.reason, denied.object, user.as_bytes());
                     command::audit_denial(conn, spec, denied);
                 }
                 Reply::error(format!("NOPERM {}", denied.text(user, false)))

@@ -2,8 +2,8 @@
 //! and others.
 //!
 //! A command about the connection changes its [`ConnState`] and replies at once. A command that
-//! only the node can answer returns a [`NodeRequest`]. The other handler files share [`reply_now`] and
-//! [`submit`] for these two cases.
+//! only the node can answer returns a [`NodeRequest`]. The other handler files share [`reply_now`]
+//! and [`submit`] for these two cases.
 
 use std::sync::Arc;
 
@@ -195,7 +195,7 @@ pub fn authenticate(name: &[u8], password: &[u8], conn: &mut ConnState) -> Resul
         // Without any password there is nothing to guess, so neither delay nor log the client.
         if !users.is_default() || !is_open(conn) {
             conn.note_wrong_password();
-            conn.log_denial(Reason::Auth, b"AUTH", name);
+            conn.note_refusal(Reason::Auth, b"AUTH", name);
         }
         let text = "WRONGPASS invalid username-password pair or user is disabled.";
         return Err(Reply::error(text));

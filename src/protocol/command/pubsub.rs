@@ -4,8 +4,8 @@
 //! because only the node knows all subscribers. A *topic* is a channel, a pattern or a shard
 //! channel.
 //!
-//! A subscriber in RESP2 may call only a few other commands ([`check_subscriber_mode`]), because it could
-//! not tell a message from a reply. RESP3 marks messages with a type of their own.
+//! A subscriber in RESP2 may call only a few other commands ([`check_subscriber_mode`]), because it
+//! could not tell a message from a reply. RESP3 marks messages with a type of their own.
 
 use nodesync_base::types::{Publication, TopicKind, Value};
 use nodesync_commands::table::{Args, Reply, check_len, misused, parse_u64, syntax_error};

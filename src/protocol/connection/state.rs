@@ -336,7 +336,7 @@ impl ConnState {
         }
         // As in Redis, the user stays `default`, and the client may still send AUTH.
         let name = names.first().map_or("", String::as_str);
-        self.log_denial(Reason::Certificate, b"", name.as_bytes());
+        self.note_refusal(Reason::Certificate, b"", name.as_bytes());
         self.audit_login("", name, "NOUSER");
     }
 
@@ -512,7 +512,7 @@ impl ConnState {
     }
 
     /// Records in ACL LOG that `user` was refused `object`.
-    pub(crate) fn log_denial(&self, reason: Reason, object: &[u8], user: &[u8]) {
+    pub(crate) fn note_refusal(&self, reason: Reason, object: &[u8], user: &[u8]) {
         let context = self.context();
         let client = format!("id={} name={}", self.id, self.profile.name);
         // Unauthenticated clients choose these texts, so they are cut.

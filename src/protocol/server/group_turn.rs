@@ -44,8 +44,7 @@ impl GroupTurn {
         is_behind: bool,
     ) {
         let highest = peers.iter().filter_map(|(ticket, _)| *ticket).max();
-        let is_done =
-            oldest.is_none_or(|oldest| self.last_request.is_some_and(|last| oldest > last));
+        let is_done = oldest.is_none_or(|own| self.last_request.is_some_and(|last| own > last));
         // A lagging node holds the turn: long writes of peers would grow the log that it has yet to
         // compact.
         let delays_peers = is_behind && highest.is_some() && self.heartbeats < DELAY_HEARTBEATS_MAX;

@@ -11,7 +11,7 @@ use Handler::{Catalog, Session};
 const MATCH: OptionValue =
     OptionValue { name: "match", from: 3, values: &[("match", 1), ("count", 1), ("block", 1)] };
 
-const SUBSCRIBE: &str = "pubsub noscript loading stale";
+const LISTEN: &str = "pubsub noscript loading stale";
 const QUERY: &str = "pubsub loading stale";
 const PUBLISH: &str = "pubsub loading stale fast";
 
@@ -22,7 +22,7 @@ pub static PUBSUB: &[CommandSpec] = &[
         .shows(ShownKeys::Matching(Begin::Behind(MATCH)))
         .syntax("SINCE index [MATCH pattern] [COUNT count] [BLOCK milliseconds] [COMMANDS] \
             [CLUSTER]"),
-    spec("psubscribe", -2, SUBSCRIBE, NO_KEY, Session(ps::psubscribe), "pubsub",
+    spec("psubscribe", -2, LISTEN, NO_KEY, Session(ps::psubscribe), "pubsub",
         "Listens for messages published to channels that match one or more patterns.")
         .channels(Channels::Patterns).syntax("pattern..."),
     spec("publish", 3, PUBLISH, NO_KEY, Session(ps::publish), "pubsub",
@@ -30,23 +30,23 @@ pub static PUBSUB: &[CommandSpec] = &[
         .channels(Channels::First).syntax("channel message"),
     spec("pubsub", -2, "", NO_KEY, Catalog(cat::help), "pubsub",
         "Groups the commands about channels and their subscribers."),
-    spec("punsubscribe", -1, SUBSCRIBE, NO_KEY, Session(ps::punsubscribe), "pubsub",
+    spec("punsubscribe", -1, LISTEN, NO_KEY, Session(ps::punsubscribe), "pubsub",
         "Stops listening to messages published to channels that match one or more patterns.")
         .channels(Channels::Left).syntax("[pattern...]"),
     spec("spublish", 3, PUBLISH, &[key(1, "RO access")], Session(ps::spublish), "pubsub",
         "Posts a message to a shard channel.").rest_at(2)
         .channels(Channels::First).syntax("shardchannel message"),
-    spec("ssubscribe", -2, SUBSCRIBE, &[keys_from(1, "RO access")], Session(ps::ssubscribe), "pubsub",
+    spec("ssubscribe", -2, LISTEN, &[keys_from(1, "RO access")], Session(ps::ssubscribe), "pubsub",
         "Listens for messages published to shard channels.")
         .channels(Channels::All).syntax("shardchannel..."),
-    spec("subscribe", -2, SUBSCRIBE, NO_KEY, Session(ps::subscribe), "pubsub",
+    spec("subscribe", -2, LISTEN, NO_KEY, Session(ps::subscribe), "pubsub",
         "Listens for messages published to channels.")
         .channels(Channels::All).syntax("channel..."),
-    spec("sunsubscribe", -1, SUBSCRIBE, &[keys_from(1, "RO access")],
+    spec("sunsubscribe", -1, LISTEN, &[keys_from(1, "RO access")],
         Session(ps::sunsubscribe), "pubsub",
         "Stops listening to messages posted to shard channels.")
         .channels(Channels::Left).syntax("[shardchannel...]"),
-    spec("unsubscribe", -1, SUBSCRIBE, NO_KEY, Session(ps::unsubscribe), "pubsub",
+    spec("unsubscribe", -1, LISTEN, NO_KEY, Session(ps::unsubscribe), "pubsub",
         "Stops listening to messages posted to channels.")
         .channels(Channels::Left).syntax("[channel...]"),
 ];
