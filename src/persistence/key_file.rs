@@ -102,6 +102,8 @@ pub(super) struct KeyFileWriter<'a> {
     written: u64,
     /// The place of the current block in `buffer`.
     block_start: usize,
+    /// The slot of the latest entry.
+    slot: u32,
 }
 
 impl<'a> KeyFileWriter<'a> {
@@ -118,6 +120,7 @@ impl<'a> KeyFileWriter<'a> {
             buffer,
             written,
             block_start,
+            slot: 0,
         }
     }
 
@@ -173,6 +176,9 @@ impl<'a> KeyFileWriter<'a> {
     ) -> io::Result<()> {
         let too_long = |_| io::Error::other("a record of 4 GiB or more has no place in a key file");
         let len = u32::try_from(len).map_err(too_long)?;
+        // A reader merges the files by slots, and skips an extent by its first and last slot.
+        assert!(slot >= self.slot, "the entries of key files come in the order of their slots");
+        self.slot = slot;
         if self.offset() >= self.file_bytes {
             self.end_file()?;
         } else if let Some(extent) = self.extent
@@ -223,11 +229,14 @@ impl<'a> KeyFileWriter<'a> {
     fn end_extent(&mut self) {
         self.end_block();
         if let Some(extent) = self.extent.take() {
+            let previous_end = self.extents.last().map_or(0, |last| last.offset + last.len);
+            assert!(extent.offset == previous_end, "an extent begins where the previous one ends");
             self.extents.push(Extent { len: self.offset() - extent.offset, ..extent });
         }
     }
 
     fn write_blocks(&mut self) -> io::Result<()> {
+        assert!(self.block_start == self.buffer.len(), "a block is written with its checksum");
         let file = match &mut self.file {
             Some(file) => file,
             none => none.insert(self.sink.create()?),
@@ -245,7 +254,10 @@ impl<'a> KeyFileWriter<'a> {
         }
         if let Some(file) = self.file.take() {
             let extents = mem::take(&mut self.extents);
-            self.finished.push(KeyFile { file: file.finish(KEY_FILE)?, extents });
+            let file = file.finish(KEY_FILE)?;
+            let end = extents.last().map(|last| last.offset + last.len);
+            assert!(end == Some(file.len), "the last extent ends with its key file");
+            self.finished.push(KeyFile { file, extents });
         }
         self.written = 0;
         Ok(())

@@ -73,7 +73,14 @@ byte_form!(struct StoredFile { name, len });
 
 impl Manifest {
     /// The bytes of the file before the image.
+    ///
+    /// # Panics
+    /// If a file lacks its final name, which it gets only after its sync.
     pub fn encode(&self) -> Vec<u8> {
+        assert!(
+            self.files().all(|file| is_data_file(&file.name)),
+            "a manifest names only finished key files and value files"
+        );
         let listing = self.to_bytes();
         [&head_of(&listing), &listing[..]].concat()
     }

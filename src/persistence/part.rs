@@ -10,7 +10,7 @@ use std::io::{self, Read, Write};
 use std::sync::Arc;
 
 use nodesync_base::types::Index;
-use nodesync_raft::wal::{Disk, FileReader, UNFINISHED, data_file_name};
+use nodesync_raft::wal::{Disk, FileReader, UNFINISHED, data_file_name, is_temporary};
 use xxhash_rust::xxh3::Xxh3;
 
 use super::files::{FileSink, NewFile, StoredFile};
@@ -48,6 +48,7 @@ impl<D: Disk> SnapshotWriter<D> {
 
     /// Gives the file its final name, durably.
     pub fn finish(mut self, final_name: &str) -> io::Result<()> {
+        assert!(!is_temporary(final_name), "a finished file has a name that survives a start");
         // The content becomes durable before the name: a file with a final name is whole.
         self.disk.sync(&self.file)?;
         if let Some(name) = &self.name {
@@ -136,16 +137,29 @@ impl<D: Disk> Read for Drain<D> {
 
 /// Makes the files of one snapshot.
 pub(super) struct Output<'a, D> {
-    pub disk: &'a Arc<D>,
-    pub index: Index,
-    pub pace: Pace<'a>,
+    disk: &'a Arc<D>,
+    index: Index,
+    pace: Pace<'a>,
     /// The files that it has begun.
-    pub files: Cell<u64>,
-    /// The bytes that it has written.
-    pub bytes: Cell<u64>,
+    files: Cell<u64>,
+    /// The key files and value files that are durable under their final names.
+    durable_files: Cell<u64>,
+    bytes: Cell<u64>,
 }
 
-impl<D: Disk> Output<'_, D> {
+impl<'a, D: Disk> Output<'a, D> {
+    /// The output of the snapshot at `index`, without any file yet.
+    pub fn new(disk: &'a Arc<D>, index: Index, pace: Pace<'a>) -> Output<'a, D> {
+        let (files, durable_files, bytes) = Default::default();
+        Output { disk, index, pace, files, durable_files, bytes }
+    }
+
+    /// The bytes that it has written.
+    pub fn bytes(&self) -> u64 {
+        self.bytes.get()
+    }
+
+    /// Begins a file without a hash in its name: the root file.
     pub fn begin(&self) -> io::Result<OutputFile<'_, D>> {
         let name = format!("writing-{}", self.files.replace(self.files.get() + 1));
         let part = SnapshotWriter::create(self.disk, name, false)?;
@@ -162,9 +176,22 @@ impl<D: Disk> FileSink for Output<'_, D> {
 /// A file of an [`Output`].
 pub(super) struct OutputFile<'a, D: Disk> {
     output: &'a Output<'a, D>,
-    pub part: SnapshotWriter<D>,
+    part: SnapshotWriter<D>,
     /// `None` for the root file, whose name has no hash.
     hash: Option<Xxh3>,
+}
+
+impl<D: Disk> OutputFile<'_, D> {
+    /// The root file, ready for its final name.
+    ///
+    /// # Panics
+    /// If another file of the snapshot is not durable: a crash could leave the manifest without it.
+    pub fn into_root(self) -> SnapshotWriter<D> {
+        let Output { files, durable_files, .. } = self.output;
+        let is_last = durable_files.get() + 1 == files.get();
+        assert!(is_last, "all files of a snapshot are synced before its root file names them");
+        self.part
+    }
 }
 
 impl<D: Disk> Write for OutputFile<'_, D> {
@@ -188,6 +215,7 @@ impl<D: Disk> NewFile for OutputFile<'_, D> {
         let hash = self.hash.as_ref().map_or(0, Xxh3::digest);
         let (name, len) = (data_file_name(self.output.index, hash, suffix), self.part.offset);
         self.part.finish(&name)?;
+        self.output.durable_files.update(|count| count + 1);
         Ok(StoredFile { name, len })
     }
 }

@@ -7,9 +7,7 @@ use std::sync::{Arc, Weak};
 
 use nodesync_base::types::{Index, NodeId, Record, SnapshotMeta};
 use nodesync_base::values::cold;
-use nodesync_raft::wal::{
-    Disk, UnlinkedFile, is_data_file, is_temporary, snapshot_name, snapshot_of,
-};
+use nodesync_raft::wal::{Disk, is_data_file, is_temporary, snapshot_name, snapshot_of};
 use nodesync_store::{Snapshot, SnapshotBuilder};
 use parking_lot::Mutex;
 
@@ -135,8 +133,7 @@ impl<D: Disk + 'static> Snapshots<D> {
         // This stays if the snapshot fails.
         *latest = Some(previous.started_over());
         self.spill.end_file()?;
-        let (files, bytes) = Default::default();
-        let output = Output { disk: &self.disk, index: meta.index, pace, files, bytes };
+        let output = Output::new(&self.disk, meta.index, pace);
         let mut root = output.begin()?;
         let mut written = None;
         if self.wants_key_files(&snapshot, tiering.is_some()) {
@@ -157,13 +154,13 @@ impl<D: Disk + 'static> Snapshots<D> {
         }
         let rest = cold::catch(|| snapshot.write(&mut root));
         rest.map_err(|failure| io::Error::new(ErrorKind::InvalidData, failure))??;
-        self.finish(root.part, meta)?;
+        self.finish(root.into_root(), meta)?;
         let mut none = Previous::default();
         let values = &mut written.as_mut().unwrap_or(&mut none).values;
         values.publish(&self.directory);
         *self.stubs.lock() = values.new_stubs().to_vec();
         *latest = written;
-        Ok(output.bytes.get())
+        Ok(output.bytes())
     }
 
     fn wants_key_files(&self, snapshot: &Snapshot, is_tiered: bool) -> bool {
@@ -343,6 +340,10 @@ impl<D: Disk + 'static> Snapshots<D> {
         let names = self.sorted_names()?;
         let mut kept: Vec<_> = names.iter().filter_map(|name| snapshot_of(name)).collect();
         let (pinned, leaving) = self.pins.lock().choose_leaving(&mut kept, is_obsolete);
+        assert!(
+            pinned.iter().all(|pin| !leaving.contains(&pin.meta())),
+            "no root file is removed while its snapshot is pinned"
+        );
         // Not under the lock of the pins: each removal waits for the disk.
         let removed = leaving.iter().try_for_each(|meta| self.disk.remove(&snapshot_name(*meta)));
         self.pins.lock().leaving.clear();
@@ -374,15 +375,21 @@ impl<D: Disk + 'static> Snapshots<D> {
             users.iter().flat_map(|user| user.files()).map(|file| file.name.clone()).collect();
         named.sort();
         let is_named = |name: &str| named.binary_search_by(|it| it.as_str().cmp(name)).is_ok();
-        let (used, forgotten) = self.directory.forget_unused(&is_named);
+        let (mut used, forgotten) = self.directory.forget_unused(&is_named);
+        used.sort();
         // Two files with the same content have one name, so a user of either keeps it.
         for (list, stays) in [(&forgotten, false), (&used, true), (&named, true)] {
             for at in list.iter().filter_map(|name| names.binary_search(name).ok()) {
                 is_kept[at] = stays;
             }
         }
-        let mut unnamed = names.iter().zip(is_kept).filter(|(_, is_kept)| !is_kept);
-        unnamed.try_for_each(|(name, _)| self.disk.unlink(name).map(UnlinkedFile::free))
+        for (name, _) in names.iter().zip(is_kept).filter(|(_, is_kept)| !is_kept) {
+            assert!(!is_named(name), "no file is removed while a manifest names it: {name}");
+            let is_used = used.binary_search(name).is_ok();
+            assert!(!is_used, "no file is removed while a value lies in it: {name}");
+            self.disk.unlink(name)?.free();
+        }
+        Ok(())
     }
 }
 

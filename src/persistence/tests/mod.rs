@@ -3,6 +3,7 @@
 mod costs;
 mod failures;
 mod index_cache;
+mod invariants;
 mod removal;
 mod residency;
 mod salvage;

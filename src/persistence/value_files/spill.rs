@@ -98,6 +98,7 @@ impl<D: Disk> SpillFile<D> {
         let name = data_file_name(0, self.hash.digest(), VALUE_FILE);
         // Under the lock, so that neither a reader nor a removal goes by the old name.
         let mut state = self.known.state.lock();
+        assert!(state.stored().is_none(), "no snapshot can list a spill file before its sync");
         self.disk.rename(&state.name, &name)?;
         state.finish(&StoredFile { name, len: self.len });
         Ok(())

@@ -77,6 +77,11 @@ impl BlockWriter {
         BlockWriter { buffer, start, offset: 0 }
     }
 
+    /// The offset in the file at which the next append begins.
+    pub(super) fn end(&self) -> u64 {
+        self.offset + self.filled() as u64
+    }
+
     /// Appends the pieces and syncs them. After an error the next call begins at the same offset.
     pub(super) fn append_and_sync<'a, D: Disk>(
         &mut self,
@@ -110,7 +115,13 @@ impl BlockWriter {
     fn flush<D: Disk>(&mut self, disk: &D, file: &D::File) -> io::Result<()> {
         let (start, len) = (self.start, self.filled());
         self.buffer.resize(start + len.next_multiple_of(BLOCK_LEN), 0);
-        disk.write_at(file, self.offset, &self.buffer[start..])?;
+        let blocks = &self.buffer[start..];
+        assert!(
+            self.offset.is_multiple_of(BLOCK_LEN as u64)
+                && blocks.as_ptr().addr().is_multiple_of(BLOCK_LEN),
+            "a direct write is aligned in the file and in memory"
+        );
+        disk.write_at(file, self.offset, blocks)?;
         let whole = len - len % BLOCK_LEN;
         self.buffer.truncate(start + len);
         self.buffer.drain(start..start + whole);

@@ -200,6 +200,11 @@ impl LogOutline {
         self.snapshot
     }
 
+    /// The index of the last entry, or that of the snapshot if no entry follows the snapshot.
+    pub(super) fn last(&self) -> Index {
+        self.last
+    }
+
     /// Adds an entry, after removing those at and after its index.
     ///
     /// # Panics

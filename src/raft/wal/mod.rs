@@ -1,5 +1,5 @@
 //! The write-ahead log: the records of a replica, durable before any message tells of them. In the
-//! same directory, on the same [`Disk`], lie the snapshots that let the log be cut (`storage`)
+//! same directory, on the same [`Disk`], lie the snapshots that let the log be cut (`persistence`)
 //! and the file that says which node owns the directory ([`DataDir`]).
 //!
 //! # Use
@@ -43,6 +43,9 @@
 //!   place lacks space only while a segment is being made, before anything depends on that segment.
 //!   With copy-on-write any write or sync may lack it, and the batch is written anew (`placed.rs`).
 //! - At most one write is in flight, from one thread.
+//!
+//! Assertions guard these rules in release builds too, so that a bug stops the node before it
+//! acknowledges a write that recovery would not find. Damaged files are errors, never panics.
 //!
 //! # Left out
 //! Compression; several logs in one file (the format allows it: each record carries its group).
@@ -293,8 +296,8 @@ impl<D: Disk> Wal<D> {
     /// Adds records to the batch; they are in memory only until [`Wal::commit`].
     ///
     /// # Panics
-    /// If an entry does not continue the log: a mistake of the caller that would make the log
-    /// unreadable.
+    /// If an entry does not continue the log or replaces a committed entry, or if a commit index
+    /// lies beyond the log. Each is a mistake of the caller that would make the log unreadable.
     pub fn append(&mut self, records: &[WalRecord]) {
         let group = self.options.group;
         let batch = &mut self.batch;
@@ -306,6 +309,7 @@ impl<D: Disk> Wal<D> {
                 }
                 WalRecord::Entry(entry) => {
                     batch.outline.put_entry(entry.index, entry.term);
+                    assert!(entry.index > batch.commit, "no entry replaces a committed entry");
                     batch.contents.entry(entry.index);
                     if let Some(indexer) = &mut self.indexer {
                         indexer.put_entry(entry);
@@ -343,6 +347,7 @@ impl<D: Disk> Wal<D> {
                 // The clock is a maximum: an older one changes nothing.
                 WalRecord::Clock(_) => (),
                 WalRecord::Commit(commit) if *commit > batch.commit => {
+                    assert!(*commit <= batch.outline.last(), "a commit record follows its entries");
                     batch.commit = *commit;
                     frame::put_commit(&mut batch.frames, group, *commit);
                 }
@@ -445,6 +450,7 @@ impl<D: Disk> Wal<D> {
             self.place(reserve)?;
             self.write_placed()?;
         }
+        assert!(self.pending_bytes() == 0, "a commit leaves no appended record unsynced");
         if !self.drop_oldest()?
             && let Some(indexer) = &mut self.indexer
         {
@@ -550,6 +556,7 @@ impl<D: Disk> Wal<D> {
 
     /// Gives the batch its place, with `reserve` bytes after it, and completes its frames.
     fn place(&mut self, reserve: usize) -> io::Result<()> {
+        assert!(self.placed.is_none(), "a batch is placed only after the previous one is synced");
         let mut begins = None;
         if !self.fits(reserve) || self.leaves_bulk_segment() {
             // A commit that adds a segment must be free to drop one, or a busy log would only grow.
@@ -561,6 +568,9 @@ impl<D: Disk> Wal<D> {
         let place = Place { log_id: self.options.log_id, segment: segment.number };
         let batch = &mut self.batch;
         let (mut offset, count) = (current.end as usize, batch.long.len());
+        // Recovery looks for frames only at aligned offsets, and a sync writes no new file length.
+        assert!(offset.is_multiple_of(frame::ALIGN), "a batch begins at an aligned offset");
+        assert!((offset + batch.len() + reserve) as u64 <= segment.len, "a batch fits its segment");
         for (at, long) in batch.long.iter_mut().enumerate() {
             let ends_batch = at + 1 == count && batch.frames.is_empty();
             long.seal(place, offset, self.next_batch, ends_batch);
@@ -599,9 +609,21 @@ impl<D: Disk> Wal<D> {
 
     /// Takes in a batch that is durable, and ends at the offset `end`.
     fn note_synced(&mut self, mut batch: PlacedBatch, end: u64) -> io::Result<()> {
-        self.segments.extend(batch.begins.as_ref().map(|it| it.segment));
+        if let Some(NewSegment { segment, .. }) = batch.begins {
+            retention::push_segment(&mut self.segments, segment);
+        }
         let number = self.segments.back().expect("the batch lies in a segment").number;
-        self.scrub.lock().ends.insert(number, end);
+        let previous_end = self.scrub.lock().ends.insert(number, end);
+        assert!(
+            previous_end == batch.begins.is_none().then(|| end - batch.len as u64),
+            "a batch begins a segment, or begins where the previous batch ends"
+        );
+        assert!(
+            batch.snapshot.index >= self.durable.snapshot.index
+                && batch.commit >= self.durable.commit
+                && batch.clock >= self.durable.clock,
+            "the durable snapshot record, commit index and clock never go back"
+        );
         self.lengths.note(batch.len as u64);
         // Only a durable record may release a segment, so retention learns of the batch after the
         // sync.
@@ -644,6 +666,10 @@ impl<D: Disk> Wal<D> {
             if self.recorded.is_some_and(|range| range.oldest <= oldest.number) {
                 self.record_range()?;
             }
+            assert!(
+                self.recorded.is_none_or(|range| range.oldest > oldest.number),
+                "no segment is removed while the recorded range lists it"
+            );
             let mut scrub = self.scrub.lock();
             scrub.ends.remove(&oldest.number);
             let is_suspect = oldest.number <= scrub.damaged;

@@ -66,7 +66,13 @@ impl<F> Current<F> {
         // first batch as never begun.
         let preamble = batch.begins.as_ref().map(|it| &it.preamble[..]);
         let pieces = batch.long.iter().flat_map(LongRecord::pieces).chain([&batch.frames[..]]);
+        assert!(
+            preamble.is_none_or(|preamble| preamble.len() as u64 == self.end),
+            "the first batch of a segment follows the preamble"
+        );
         if let Some(blocks) = &mut self.blocks {
+            let offset = if preamble.is_some() { 0 } else { self.end };
+            assert!(blocks.end() == offset, "a batch is written where its checksums place it");
             blocks.append_and_sync(disk, file, preamble.into_iter().chain(pieces))?;
         } else {
             if let Some(preamble) = preamble {

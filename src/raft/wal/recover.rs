@@ -376,7 +376,7 @@ impl LogReading<'_> {
         self.format = header.format;
         self.next_batch = Some(walk.next_batch);
         self.ends.insert(number, walk.end as u64);
-        self.segments.push_back(Segment::new(number, bytes.len() as u64));
+        retention::push_segment(&mut self.segments, Segment::new(number, bytes.len() as u64));
         retention::note_durable(&mut self.segments, walk.contents);
         Ok(walk)
     }

@@ -67,6 +67,16 @@ impl Segment {
     }
 }
 
+/// Adds the newest segment of a log.
+///
+/// # Panics
+/// If its number leaves a gap or repeats another: recovery takes a gap for a lost file.
+pub(super) fn push_segment(segments: &mut VecDeque<Segment>, segment: Segment) {
+    let is_next = segments.back().is_none_or(|last| last.number + 1 == segment.number);
+    assert!(is_next, "segments are numbered without a gap");
+    segments.push_back(segment);
+}
+
 /// Notes records that have become durable in the last of `segments`.
 pub(super) fn note_durable(segments: &mut VecDeque<Segment>, contents: Contents) {
     if contents.replaces_eventual {
@@ -118,6 +128,12 @@ mod tests {
         contents.held(&[]);
         contents.stamped(&a_write());
         assert_eq!(retained(contents), [false, false, true]);
+    }
+
+    #[test]
+    #[should_panic(expected = "without a gap")]
+    fn a_segment_number_cannot_be_skipped() {
+        push_segment(&mut VecDeque::from([Segment::new(1, 0)]), Segment::new(3, 0));
     }
 
     #[test]

@@ -1,4 +1,4 @@
-//! The names of the files that `storage` keeps beside the log.
+//! The names of the files that `persistence` keeps beside the log.
 
 use std::io::{self, ErrorKind};
 

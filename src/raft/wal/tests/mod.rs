@@ -5,6 +5,7 @@ mod copy_on_write;
 mod crash;
 mod damage;
 mod eventual;
+mod invariants;
 mod reader;
 mod space;
 
