@@ -1,4 +1,5 @@
-//! Values that travel between groups in parts ([`Feature::StagedValues`]).
+//! Lets transfers copy values, which travel between groups in parts in a run with
+//! [`StagedValues`](crate::features::Feature::StagedValues).
 
 use crate::bank::{Reply, Request, command};
 use crate::groups::running::RunningGroups;
