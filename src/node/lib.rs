@@ -94,7 +94,7 @@
 //!
 //! # Lock order
 //!
-//! CONFIG SET takes `settings_change` (`state/shared.rs`) before all other locks, and a loop takes
+//! CONFIG SET takes its lock (`state/settings.rs`) before all other locks, and a loop takes
 //! the `coalescer` before them. A thread that holds one of the following takes only locks further
 //! down:
 //!
@@ -297,7 +297,7 @@ impl Node {
 
     /// The port that the node listens on.
     pub fn port(&self) -> u16 {
-        self.shared.port
+        self.shared.addresses.port()
     }
 
     /// Waits while the only member of a cluster answers `LOADING`. A node with peers does not wait,
@@ -424,9 +424,9 @@ impl Node {
         // The workers end last: no other thread gives them work any more, and they finish their
         // queues.
         shared.core.stop_workers();
-        let _ = shared.snapshot_work.send(SnapshotWork::Stop);
+        shared.files.submit(SnapshotWork::Stop);
         shared.log_limiter.finish();
-        let links = std::mem::take(&mut *shared.link_threads.lock());
+        let links = shared.links.take_threads();
         for thread in
             links.into_iter().chain(searchers).chain(shared.readers.close()).chain(threads)
         {
@@ -471,7 +471,7 @@ fn wake_listeners(shared: &Shared, further: Vec<SocketAddr>) {
         Http::On | Http::Off => None,
     };
     let at = |port| SocketAddr::new(shared.config.bind, port);
-    let addresses = [Some(at(shared.port)), shared.config.sentinel_port.map(at), own];
+    let addresses = [Some(at(shared.addresses.port())), shared.config.sentinel_port.map(at), own];
     for mut address in addresses.into_iter().flatten().chain(further) {
         match address.ip() {
             IpAddr::V4(ip) if ip.is_unspecified() => address.set_ip(Ipv4Addr::LOCALHOST.into()),

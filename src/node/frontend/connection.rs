@@ -19,7 +19,8 @@ use crate::clients::strangers::Place;
 use crate::config::Http;
 use crate::peers::receiver;
 use crate::state::admission::{audit_handshake, is_at_sentinel_port};
-use crate::state::shared::{PanicWatch, Shared};
+use crate::state::shared::Shared;
+use crate::state::threads::PanicWatch;
 use crate::web::{self, Timed};
 
 /// A client is closed if it has taken no byte of its replies for this long and sends nothing.
@@ -65,7 +66,7 @@ pub fn by_the_pool(
         serve(watch.0, stream, tls, address);
         drop(counted);
     };
-    shared.pool.run_within(shared.connection_limits.threads, Box::new(task))
+    shared.pool.run_within(shared.connections.limits().threads, Box::new(task))
 }
 
 /// Runs `serve` on one of the pool's threads for HTTP.
@@ -78,7 +79,7 @@ pub fn by_a_web_thread(
     serve: impl Serve,
 ) -> io::Result<()> {
     // The other half of a small pool remains for peers.
-    let max = WEB_THREADS_MAX.min(shared.connection_limits.threads / 2);
+    let max = WEB_THREADS_MAX.min(shared.connections.limits().threads / 2);
     let too_many = || io::Error::other(format!("{max} connections speak HTTP already"));
     let counted = shared.clients.web_thread(max).ok_or_else(too_many)?;
     by_the_pool(shared, connection, move |shared: &Shared, stream, tls, address| {
@@ -92,7 +93,7 @@ pub fn serve_peer(shared: &Shared, stream: TcpStream, tls: Option<Tls>, address:
     let stream = Arc::new(stream);
     let _registered = shared.stop.register(&stream);
     let place = Place::Socket { stream: Arc::downgrade(&stream), tell: false };
-    let stranger = shared.strangers.take_in(Instant::now(), address.ip(), place);
+    let stranger = shared.connections.await_login(Instant::now(), address.ip(), place);
     receiver::serve(shared, (&stream, tls), address, stranger);
 }
 
@@ -109,7 +110,7 @@ fn objection_to_client(shared: &Shared, tls: Option<&Tls>) -> Option<&'static st
     // The handshake lets such a certificate pass, because it may be a peer's. Where clients need no
     // certificate, it counts as none.
     let is_needed = shared.config.tls.asks == TlsRequirement::Yes;
-    (is_needed && shared.certificates.is_server_only(tls.chain())).then_some(NO_CLIENT_AUTH)
+    (is_needed && shared.credentials.is_server_only(tls)).then_some(NO_CLIENT_AUTH)
 }
 
 /// True if the node can send clear text before the client has sent a byte. With a certificate it
@@ -172,7 +173,7 @@ where
     loop {
         match Wire::new(socket, tls).peek(first) {
             Ok(len) if len > 0 && first[0] == tls::FIRST_BYTE && tls.is_none() => {
-                *tls = Some(shared.begin_tls()?);
+                *tls = Some(shared.credentials.accept_tls()?);
             }
             Err(error) if error.kind() == ErrorKind::Interrupted => {}
             seen => return seen.inspect_err(|error| note_refusal(shared, address, error)),
@@ -208,7 +209,7 @@ pub fn shake_hands<L>(
     if first[0] != tls::FIRST_BYTE {
         return Ok(());
     }
-    *tls = Some(shared.begin_tls()?);
+    *tls = Some(shared.credentials.accept_tls()?);
     let _limited = limit();
     let shaken = Wire::new(socket, tls).shake();
     shaken.inspect_err(|error| note_refusal(shared, address, error))

@@ -96,7 +96,7 @@ fn admit(shared: &Arc<Shared>, stream: TcpStream, address: SocketAddr, hand: Han
     let free_places = (shared.places() + RESERVED).saturating_sub(shared.clients.connections());
     // This may be a peer, and peers must always get in: close a stranger for it.
     if free_places <= RESERVED / 2 {
-        _ = shared.visitors.evict_one() || shared.strangers.evict_one();
+        shared.connections.evict_for_a_peer();
     }
     if free_places == 0 {
         shared.clients.refused.fetch_add(1, Ordering::Relaxed);
@@ -135,7 +135,8 @@ fn client_threads_max(shared: &Shared) -> usize {
     const PROCESS_BYTES_PER_THREAD: u64 = 2 << 20;
     let within_memory = shared.gauge.limit() / PROCESS_BYTES_PER_THREAD;
     shared
-        .connection_limits
+        .connections
+        .limits()
         .client_threads
         .min(usize::try_from(within_memory).unwrap_or(usize::MAX))
 }

@@ -56,7 +56,7 @@ pub fn serve(shared: &Shared, stream: TcpStream, mut tls: Option<Tls>, address: 
         let _ = stream.set_read_timeout(Some(FIRST_BYTE_TIMEOUT));
     }
     let place = |tell| Place::Socket { stream: Arc::downgrade(&socket), tell };
-    let take_in = |tell| shared.strangers.take_in(Instant::now(), address.ip(), place(tell));
+    let take_in = |tell| shared.connections.await_login(Instant::now(), address.ip(), place(tell));
     let mut stranger = is_strange(shared).then(|| take_in(speaks_first(shared)));
     // A handshake must end in time, also on a node without a password.
     let limit = || stranger.is_none().then(|| take_in(false));

@@ -140,8 +140,7 @@ impl StoreReads for ClientView<'_> {
     }
 
     fn changes(&self, since: Option<Index>, count: usize) -> Option<Result<Page, Compacted>> {
-        let feed = self.shared.feed.read();
-        feed.is_on().then(|| feed.page(since, count))
+        self.shared.feed.page(since, count)
     }
 
     fn replica_changes(
@@ -149,10 +148,7 @@ impl StoreReads for ClientView<'_> {
         since: Option<Index>,
         count: usize,
     ) -> Option<Result<Page, Compacted>> {
-        // A replica's first call comes before its full copy, so each entry after that has deltas.
-        self.shared.feeds_replicas.store(true, Ordering::Relaxed);
-        let feed = self.shared.feed.read();
-        feed.is_on().then(|| feed.replica_page(since, count))
+        self.shared.feed.replica_page(since, count)
     }
 }
 
@@ -178,9 +174,7 @@ impl NodeCommands for ClientView<'_> {
     }
 
     fn redis_replicas<T>(&self, act: impl FnOnce(&mut RedisReplicas) -> T) -> T {
-        let mut replicas = self.shared.redis_replicas.lock();
-        let (result, news) = (act(&mut replicas), replicas.take_news());
-        drop(replicas);
+        let (result, news) = self.shared.feed.update_replicas(act);
         let ip = self.client.address.ip();
         match news {
             None => {}

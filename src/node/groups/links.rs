@@ -219,12 +219,12 @@ impl Links {
 
     /// Closes the links whose secret has been withdrawn. The next call dials again.
     fn close_withdrawn(&mut self, shared: &Shared) {
-        let revision = shared.peer_secrets.revision();
+        let revision = shared.credentials.peer_secrets().revision();
         if self.checked_secrets.replace(revision) == Some(revision) {
             return;
         }
         for way in Vec::from_iter(self.open.keys().copied()) {
-            if let Err(error) = shared.peer_secrets.check(&self.open[&way].secret) {
+            if let Err(error) = shared.credentials.peer_secrets().check(&self.open[&way].secret) {
                 self.close(shared, way, &error);
             }
         }

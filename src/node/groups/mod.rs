@@ -75,7 +75,7 @@ pub fn run(shared: &Arc<Shared>, poll: Poll) {
         extends: shared.config.extend.as_ref().map(|at| at.address()),
         // Older programs report no latency, but distant ones have longer heartbeats.
         hold_lease: shared.config.heartbeat_interval.max(Duration::from_millis(50)) * 8 / 5,
-        ..GroupSettings::new(shared.id, shared.boot)
+        ..GroupSettings::new(shared.id, shared.boot.id())
     });
     if let Err(error) = serve(shared, poll, &mut groups) {
         shared.stop.fail(Fatal::Io(format!("cannot wait for other groups: {error}")));
@@ -127,7 +127,7 @@ pub fn facts(shared: &Shared) -> Facts {
     for (id, address) in facts.group.iter_mut().flat_map(|group| &mut group.members) {
         facts.roster.zones.extend(shared.zone_of(*id).map(|zone| (*id, zone)));
         if address.is_empty() {
-            *address = shared.known_address(*id).unwrap_or_default();
+            *address = shared.addresses.of_founder(*id).unwrap_or_default();
         }
     }
     facts
@@ -261,7 +261,7 @@ impl GroupNode for Node<'_> {
     }
 
     fn read_feed(&self, read: &mut dyn FnMut(&Feed)) {
-        read(&self.shared.feed.read());
+        self.shared.feed.read(read);
     }
 
     fn subscribers(&self, query: &SubscribersQuery) -> Vec<(Value, u64)> {

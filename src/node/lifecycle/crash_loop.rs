@@ -29,8 +29,8 @@ pub fn trace_load<T>(dir: &Path, load: impl FnOnce() -> T) -> T {
 
 /// Acts on the earlier crashes. Call it before any entry is applied.
 pub fn prepare(shared: &Shared) {
-    let Some(crashes) = shared.start_trace.crashes() else { return };
-    let (indexes, trace) = (shared.store.indexes(), Arc::clone(&shared.start_trace));
+    let Some(crashes) = shared.boot.trace().crashes() else { return };
+    let (indexes, trace) = (shared.store.indexes(), Arc::clone(shared.boot.trace()));
     indexes.observe(Box::new(move |name: &[u8], begins: bool| trace.note_index(name, begins)));
     if !crashes.is_loop() {
         return;
@@ -59,9 +59,9 @@ pub fn run(shared: &Shared, last: Index) {
     while !shared.stop.wait_for(CHECK_INTERVAL) {
         let (status, store) = (shared.core.status(), &shared.store);
         let indexes_behind = |goal| store.indexes().count_behind(goal);
-        if shared.start_trace.has_caught_up(&status, last, store.applied(), indexes_behind) {
+        if shared.boot.trace().has_caught_up(&status, last, store.applied(), indexes_behind) {
             store.indexes().enable();
-            return shared.start_trace.complete();
+            return shared.boot.trace().complete();
         }
     }
 }

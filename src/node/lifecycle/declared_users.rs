@@ -84,7 +84,7 @@ pub fn hold_back_clients(access: &mut Access) {
 
 /// Presents the file to the cluster, unless it is the node's previous one. Then lets clients in.
 pub fn run(shared: &Shared, file: &AclFile) {
-    let (users, node) = (shared.store.users(), shared.directory);
+    let (users, node) = (shared.store.users(), shared.boot.incarnation());
     let load = LoadUsers { node, usage: AclFileUse::Start, file: file.clone() };
     let (command, digest) = (Bytes::from(Command::from(load).to_vec()), file.digest());
     let (mut propose_at, mut warned_at) = (Instant::now(), Instant::now());

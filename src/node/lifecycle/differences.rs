@@ -78,7 +78,7 @@ pub fn from_cluster(shared: &Shared, written: &GivenSettings) -> Differences {
     }
     found.extend(of_encryption(shared, written).map(|text| (ENCRYPT_TO.into(), text)));
     // Beside a declared `default`, the password may be meant for peers alone.
-    if shared.declares_password
+    if shared.settings.declares_password()
         && let Some(own) = shared.server_info.password_digest()
         && let Some(default) = store.users().get().get(Users::DEFAULT)
         && !default.accepts(&own, Some(&own))
@@ -132,8 +132,9 @@ pub fn of_users(shared: &Shared) -> Option<String> {
     let users = shared.store.users().get();
     // Lines that were deleted together with an upgrade or a restore have revoked nobody.
     let has_file = !shared.config.further.given.files.configuration.is_empty();
-    let file =
-        file.or_else(|| (has_file && users.are_declared(shared.directory)).then(AclFile::default))?;
+    let file = file.or_else(|| {
+        (has_file && users.are_declared(shared.boot.incarnation())).then(AclFile::default)
+    })?;
     // ACL LOAD adds the waiver.
     let waived = file.clone().with_waiver(shared.server_info.password_digest());
     if !users.differ_from(&file) || !users.differ_from(&waived) {

@@ -44,7 +44,8 @@ const OBSTACLE_PAUSE: Duration = Duration::from_secs(1);
 
 /// The thread `join`. It runs while this node is empty, and has not met its cluster.
 pub fn run(shared: &Shared, directory: u64) {
-    let requests = Requests { config: &shared.config, certificates: &shared.certificates };
+    let requests =
+        Requests { config: &shared.config, certificates: shared.credentials.certificates() };
     let (mut attempt, mut pause) = (0, PAUSE);
     while shared.core.is_blank() && !shared.stop.wait_for(pause) {
         let obstacle = match shared.core.newcomer() {
@@ -66,9 +67,9 @@ pub fn run(shared: &Shared, directory: u64) {
             shared.log_limiter.warn(&format!("This node waits to become a member: {obstacle}"));
         }
         pause = if obstacle.is_some() { OBSTACLE_PAUSE } else { PAUSE };
-        *shared.join_obstacle.lock() = obstacle;
+        shared.membership.set_join_obstacle(obstacle);
     }
-    *shared.join_obstacle.lock() = None;
+    shared.membership.set_join_obstacle(None);
 }
 
 /// Asks one of the members, another one in each attempt.

@@ -32,8 +32,8 @@ pub fn run(shared: &Shared, users: Option<AclFile>) {
         // The next setting need not wait for the next look.
         while is_current && declare(shared) {}
         if is_current || looked_at.is_none_or(|it| it.elapsed() >= INTERVAL) {
-            let fields = watch.look(shared, is_current);
-            (*shared.settings_fields.lock(), looked_at) = (fields, Some(Instant::now()));
+            shared.settings.publish_findings(watch.look(shared, is_current));
+            looked_at = Some(Instant::now());
         }
         if shared.stop.wait_for(if is_current { INTERVAL } else { START_INTERVAL }) {
             return;
@@ -90,7 +90,7 @@ impl Watch {
         let config = &shared.config;
         self.follow_edits();
         let mut differing = differences::from_files(shared, &self.written);
-        differing.extend(shared.credential_differences.lock().clone());
+        differing.extend(shared.credentials.differences());
         if is_current {
             let file = config.users.aclfile.as_deref().and_then(stamp);
             let key = Some((shared.store.users().revision(), file));

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::thread::{JoinHandle, available_parallelism};
 use std::time::Instant;
 
-use crossbeam_channel::{Receiver, Sender, bounded, unbounded};
+use crossbeam_channel::{Receiver, bounded, unbounded};
 use mio::Poll;
 use nodesync_base::clock::Clock;
 use nodesync_base::rng::Rng;
@@ -32,14 +32,11 @@ use crate::clients::caches::Caches;
 use crate::clients::descriptors::ConnectionLimits;
 use crate::clients::mailbox::Loops;
 use crate::clients::registry::Clients;
-use crate::clients::strangers::Strangers;
 use crate::config::{Config, Http, Io, NO_PEERS, PeerAddress, PreloadPhase, parse_directive};
 use crate::frontend::listener::{self, hand_over, hand_to_web};
 use crate::frontend::loops::PollLoop;
 use crate::frontend::unix_socket::UnixSocket;
 use crate::links::contacts::{Contacts, Sign};
-use crate::links::cuts::Cuts;
-use crate::links::refusals::Refusals;
 use crate::monitoring::executions::Executions;
 use crate::monitoring::samples::Samples;
 use crate::monitoring::statistics::Statistics;
@@ -52,19 +49,28 @@ use crate::process::memory::MemoryLimits;
 use crate::process::supervisor::{Feeder, Supervisor};
 use crate::server_commands::config_set::{kept_maxdisk, level_name, restore_settings};
 use crate::server_commands::members::differing_peers;
+use crate::state::addresses::AddressBook;
 use crate::state::archive::Archive;
+use crate::state::backups::ScheduledBackups;
+use crate::state::boot::Boot;
+use crate::state::change_feed::ChangeFeed;
+use crate::state::connection_slots::ConnectionSlots;
 use crate::state::core::Core;
+use crate::state::credentials::NodeCredentials;
+use crate::state::data_files::DataFiles;
 use crate::state::groups_thread::GroupsThread;
-use crate::state::member_changes::PendingMemberChanges;
-use crate::state::peer_secrets::PeerSecrets;
+use crate::state::links::LinkRecords;
+use crate::state::membership::Membership;
 use crate::state::queues::{ApplyJob, Queues, SnapshotWork, WalWork};
 use crate::state::repair_thread::RepairThread;
 use crate::state::saves::Saves;
 use crate::state::script_thread::ScriptThread;
 use crate::state::search_threads::SearchThreads;
-use crate::state::shared::{Shared, readers, spawn};
+use crate::state::settings::SettingsState;
+use crate::state::shared::Shared;
 use crate::state::subscriptions::PubSub;
 use crate::state::sweep_alarm::SweepAlarm;
+use crate::state::threads::{readers, spawn};
 use crate::threading::pool::Pool;
 use crate::threading::stop::{Fatal, Stop};
 use crate::web::WAITING_MAX;
@@ -154,44 +160,28 @@ pub fn start_on(
     let (parameters, store) = (server_info.config.clone(), writer.store());
     let executions = Executions::new(config.id, clock, parameters, Arc::clone(&clients.memory));
     let (cursor_seed, replication_seed) = (random()?.bits(), random()?.bits());
+    let named_peers = data_dir.peers().iter().filter_map(|peer| peer.parse().ok()).collect();
     let shared = Arc::new_cyclic(|itself| Shared {
         id: config.id,
-        certificates,
-        peer_secrets: PeerSecrets::open(&config),
-        credential_differences: Mutex::default(),
-        boot: data_dir.boot(),
-        directory: data_dir.incarnation(),
-        named_peers: data_dir.peers().iter().filter_map(|peer| peer.parse().ok()).collect(),
-        data_dir: Mutex::new(data_dir),
-        port,
-        found_at: Mutex::default(),
-        is_move_confirmed: false.into(),
+        credentials: NodeCredentials::open(&config, certificates),
+        boot: Boot::new(data_dir, started, took, trace),
+        addresses: AddressBook::new(&config, port, named_peers),
         clock,
-        started,
-        recovery: took,
-        start_trace: Arc::new(trace),
         core: Core::new(shell, queues, clock, writer.store(), caches, Arc::clone(&stop)),
-        feed: RwLock::new(Feed::of(config.feed_bytes_max, &writer)),
-        feeds_replicas: false.into(),
-        redis_replicas: Mutex::new(RedisReplicas::new(replication_seed)),
+        feed: ChangeFeed::new(
+            Feed::of(config.feed_bytes_max, &writer),
+            RedisReplicas::new(replication_seed),
+        ),
         store: writer.store(),
         value_size: Arc::new(move |key: &[u8]| ServedSizes(Some(&store)).size(key)),
-        log_reader: log.reader(),
-        snapshots,
-        kept_flushes: recovery.kept_flushes,
-        log_scrubber: log.scrubber(),
-        backups: Mutex::default(),
-        snapshot_work,
+        files: DataFiles::new(&log, snapshots, recovery.kept_flushes, snapshot_work),
+        backups: ScheduledBackups::default(),
         archive,
         repair: RepairThread::new(recovery.salvaged),
         sweep: SweepAlarm::new(sweep),
         contacts: Contacts::new(signs.clone()),
-        refusals: Refusals::default(),
-        cuts: Cuts::default(),
-        link_threads: Mutex::default(),
-        founders,
-        join_obstacle: Mutex::default(),
-        member_changes: PendingMemberChanges::default(),
+        links: LinkRecords::default(),
+        membership: Membership::new(founders),
         clients,
         scripts,
         readers: readers(itself.clone(), writer.store()),
@@ -200,15 +190,14 @@ pub fn start_on(
         pubsub: PubSub::default(),
         statistics: Statistics::default(),
         executions: Arc::new(executions),
-        connection_limits,
-        strangers: Strangers::new(connection_limits.strangers)
-            .with_open_discovery(config.has_open_discovery),
-        visitors: Strangers::new(WAITING_MAX.min(connection_limits.strangers)),
+        connections: ConnectionSlots::new(
+            connection_limits,
+            WAITING_MAX,
+            config.has_open_discovery,
+        ),
         gauge,
-        settings_change: Mutex::default(),
-        saves: Mutex::new(Saves::new()),
-        settings_fields: Mutex::default(),
-        declares_password: declared_users::leaves_password(&config, acl_file.as_ref()),
+        settings: SettingsState::new(declared_users::leaves_password(&config, acl_file.as_ref())),
+        saves: Saves::new(),
         defrag: Mutex::default(),
         samples: Samples::new(started),
         coalescer: Mutex::new(Coalescer::new(config.request_timeout, &server_info.limits)),
@@ -436,12 +425,8 @@ fn spawn_all(
     let timeout = shared.config.election_timeout;
     let failures = FailureDetector::new(shared.clock.now(), timeout, []);
     threads.spawn("detector", move |shared| detector::run(shared, failures, &sign_queue))?;
-    let (for_apply, for_wal): (Sender<SnapshotWork>, Sender<SnapshotWork>) =
-        (shared.snapshot_work.clone(), shared.snapshot_work.clone());
-    threads.spawn("apply", move |shared| {
-        apply::run(shared, writer, &queue_ends.apply, &for_apply, feeder)
-    })?;
-    threads.spawn("wal", move |shared| wal::run(shared, log, &queue_ends.wal, &for_wal))?;
+    threads.spawn("apply", move |shared| apply::run(shared, writer, &queue_ends.apply, feeder))?;
+    threads.spawn("wal", move |shared| wal::run(shared, log, &queue_ends.wal))?;
     threads.spawn("snapshot", move |shared| snapshot::run(shared, &snapshot_queue))?;
     shared.core.check_space();
     Ok(threads.handles)
@@ -465,7 +450,7 @@ fn spawn_housekeeping(
     if let Some(directory) = empty_directory {
         threads.spawn("join", move |shared| join::run(shared, directory))?;
     }
-    if shared.start_trace.is_active() {
+    if shared.boot.trace().is_active() {
         threads.spawn("start", move |shared| crash_loop::run(shared, last))?;
     }
     Ok(())
@@ -668,7 +653,7 @@ fn announce(shared: &Shared, last: Index, maxclients_asked: usize) {
     let config = &shared.config;
     let peers: Vec<String> = config.peers.iter().map(PeerAddress::address).collect();
     let peers = if peers.is_empty() { "none".into() } else { peers.join(", ") };
-    let address = SocketAddr::new(config.bind, shared.port).to_string();
+    let address = SocketAddr::new(config.bind, shared.addresses.port()).to_string();
     let address = if config.has_tcp() { &address } else { "no TCP port" };
     log::info!(
         target: "NodeSync",
@@ -680,7 +665,7 @@ fn announce(shared: &Shared, last: Index, maxclients_asked: usize) {
         routine = true;
         "Recovered up to index {last} from {} in {} ms",
         config.dir.display(),
-        shared.recovery.as_millis()
+        shared.boot.recovery_time().as_millis()
     );
     if let Some(port) = config.sentinel_port {
         let address = SocketAddr::new(config.bind, port);
@@ -700,18 +685,18 @@ fn announce(shared: &Shared, last: Index, maxclients_asked: usize) {
             config.level_max
         );
     }
-    match shared.connection_limits.limit {
+    match shared.connections.limits().limit {
         None => log::info!(
             target: "NodeSync",
             routine = true;
-            "Up to {} clients", shared.connection_limits.clients
+            "Up to {} clients", shared.connections.limits().clients
         ),
         Some(limit) => log::warn!(
             target: "NodeSync",
             routine = true;
             "Up to {} clients instead of --maxclients {maxclients_asked}: the limit on open files \
              is {limit} (ulimit -n)",
-            shared.connection_limits.clients
+            shared.connections.limits().clients
         ),
     }
 }

@@ -23,7 +23,7 @@ const ROUND_INTERVAL: Duration = Duration::from_secs(1);
 
 /// True if the thread may ever have work.
 pub fn are_watched(shared: &Shared) -> bool {
-    let Shared { config, peer_secrets, .. } = shared;
+    let (config, peer_secrets) = (&shared.config, shared.credentials.peer_secrets());
     let has_files = config.tls.files != Default::default() || config.peer_secret_file.is_some();
     has_files || peer_secrets.has_former_password()
 }
@@ -33,27 +33,27 @@ pub fn run(shared: &Shared) {
     let file_stamp = || shared.config.peer_secret_file.as_deref().map(stamp);
     let (mut read_stamp, mut round_at) = (file_stamp(), Instant::now());
     // The file may have changed since the start has read it. A pipe is empty by now.
-    let _ = shared.peer_secrets.reread();
+    let _ = shared.credentials.peer_secrets().reread();
     let (mut is_unreadable, mut revision) = (false, 0);
     while !shared.stop.wait_for(LOOK_INTERVAL) {
         let stamp = file_stamp();
         if std::mem::replace(&mut read_stamp, stamp) != stamp || is_unreadable {
-            let why = shared.peer_secrets.reread().err();
+            let why = shared.credentials.peer_secrets().reread().err();
             is_unreadable = why.is_some();
             report(shared, "peer-secret-file", "peer secrets", why);
         }
-        if let Some(result) = shared.certificates.renew(&OtherNodes(shared)) {
+        if let Some(result) = shared.credentials.certificates().renew(&OtherNodes(shared)) {
             if result.is_ok() {
                 log::info!(target: "NodeSync", "New certificates are in use");
             }
             report(shared, "tls-files", "certificates", result.err());
         }
-        if shared.peer_secrets.has_former_password() && Instant::now() >= round_at {
+        if shared.credentials.peer_secrets().has_former_password() && Instant::now() >= round_at {
             withdraw_former_password(shared);
             round_at = Instant::now() + ROUND_INTERVAL;
         }
         // The thread `groups` closes the links of a withdrawn secret, but it may be asleep.
-        let latest = shared.peer_secrets.revision();
+        let latest = shared.credentials.peer_secrets().revision();
         if std::mem::replace(&mut revision, latest) != latest {
             shared.groups.poke();
         }
@@ -63,17 +63,9 @@ pub fn run(shared: &Shared) {
 /// Reports why the files of a setting are not in use, or that they are. Logs each reason once.
 fn report(shared: &Shared, setting: &str, subject: &str, why: Option<String>) {
     let text = why.as_ref().map(|why| format!("keeps its former {subject}: {why}"));
-    if let (true, Some(why)) = (set_difference(shared, setting, text), why) {
+    if let (true, Some(why)) = (shared.credentials.set_difference(setting, text), why) {
         log::warn!(target: "NodeSync", "The former {subject} stay in use: {why}");
     }
-}
-
-/// Returns true if the difference has changed.
-fn set_difference(shared: &Shared, setting: &str, text: Option<String>) -> bool {
-    let mut all = shared.credential_differences.lock();
-    let former = all.remove(setting);
-    all.extend(text.clone().map(|text| (setting.into(), text)));
-    former != text
 }
 
 /// Withdraws the former passwords if all nodes have proved the present one.
@@ -86,7 +78,7 @@ fn withdraw_former_password(shared: &Shared) {
     // The dialer answers by its first secret that the other end knows.
     own.secrets.reverse();
     let lacks_it = |node: &PeerAddress| {
-        let tls = shared.call_by_tls(node.bare_host());
+        let tls = shared.credentials.dial_peer_tls(node.bare_host());
         let link = tls.and_then(|tls| group_handshake::connect(shared, node, tls, &own));
         !link.is_ok_and(|link| link.secret == own.secrets[0])
     };
@@ -101,10 +93,10 @@ fn withdraw_former_password(shared: &Shared) {
         }
     });
     if text.is_none() {
-        shared.peer_secrets.forget_former_passwords();
+        shared.credentials.peer_secrets().forget_former_passwords();
         log::info!(target: "NodeSync", "The former password is no peer secret any more");
     }
-    set_difference(shared, if is_open { "no-password" } else { "peer-secret" }, text);
+    shared.credentials.set_difference(if is_open { "no-password" } else { "peer-secret" }, text);
 }
 
 /// The other nodes of all groups.
@@ -136,8 +128,8 @@ impl OtherNodes<'_> {
 impl Peers for OtherNodes<'_> {
     fn own_host(&self) -> Option<String> {
         let OtherNodes(shared) = self;
-        let own = shared.address_of(shared.id).or_else(|| shared.found_at.lock().clone());
-        let host = own.map_or_else(|| shared.advertised().0, |it| it.bare_host().into());
+        let own = shared.address_of(shared.id).or_else(|| shared.addresses.reached_at());
+        let host = own.map_or_else(|| shared.addresses.advertised().0, |it| it.bare_host().into());
         (!self.list().is_empty()).then_some(host)
     }
 
@@ -147,7 +139,7 @@ impl Peers for OtherNodes<'_> {
             let absent = [ErrorKind::ConnectionRefused, ErrorKind::TimedOut, ErrorKind::WouldBlock];
             // A node that is down, or that refuses the present files too, must not block a renewal.
             let is_worse = !absent.contains(&error.kind())
-                && self.shake_hands(node, self.0.certificates.client()).is_ok();
+                && self.shake_hands(node, self.0.credentials.certificates().client()).is_ok();
             is_worse.then(|| format!("{}: {error}", node.address()))
         })
     }

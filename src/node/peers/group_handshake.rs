@@ -29,10 +29,10 @@ pub fn dial(shared: &Arc<Shared>, address: &str) {
     let task = move || {
         let shared = &for_the_task;
         let linked = name.parse().map_err(io::Error::other).and_then(|peer: PeerAddress| {
-            let tls = shared.call_by_tls(peer.bare_host())?;
+            let tls = shared.credentials.dial_peer_tls(peer.bare_host())?;
             connect(shared, &peer, tls, &shared.handshake_identity())
         });
-        shared.refusals.note(&name, &linked);
+        shared.links.note_attempt(&name, &linked);
         shared.groups.link(LinkNews::Dialled(name, linked));
     };
     if let Err(error) = shared.pool.run(Box::new(task)) {

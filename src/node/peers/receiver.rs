@@ -144,7 +144,7 @@ fn accept(
     wire.socket.set_write_timeout(Some(HANDSHAKE_TIMEOUT))?;
     let hello = read_message(wire, HANDSHAKE_TIMEOUT)?;
     *node = handshake::claimed_node(&hello);
-    if node.is_some_and(|node| shared.cuts.has(node)) {
+    if node.is_some_and(|node| shared.links.is_cut(node)) {
         return Err(io::Error::other("the link is cut (DEBUG LINK)"));
     }
     if shared.config.stays_single() {
@@ -168,7 +168,7 @@ fn accept(
     // Trust the address only now, after the peer has proved that it knows the secret.
     if let Ok(address) = acceptor.address().parse::<PeerAddress>() {
         shared.contacts.addresses.lock().own.insert(acceptor.peer(), address.address());
-        *shared.found_at.lock() = Some(address);
+        shared.addresses.note_reached_at(address);
     }
     shared.contacts.advertises(acceptor.peer(), acceptor.advertised().parse().ok());
     wire.socket.set_read_timeout(Some(SILENCE_MAX))?;
@@ -207,10 +207,10 @@ fn read_frames(
             Err(error) if error.kind() == ErrorKind::WouldBlock => return Ok(()),
             Err(error) => return Err(error),
         };
-        if shared.cuts.has(peer) {
+        if shared.links.is_cut(peer) {
             return Ok(());
         }
-        shared.peer_secrets.check(secret)?;
+        shared.credentials.peer_secrets().check(secret)?;
         frames.filled(len);
         // Any byte proves that the peer is alive, even in the middle of a long frame.
         let now = shared.clock.now();
@@ -231,15 +231,19 @@ fn read_frames(
                 }
                 Frame::Repair(message) => shared.repair.receive(peer, message),
                 Frame::Chunk(chunk) => {
-                    let taken =
-                        IncomingSnapshot::take(&mut incoming, &shared.snapshots, peer, &chunk);
+                    let taken = IncomingSnapshot::take(
+                        &mut incoming,
+                        shared.files.snapshots(),
+                        peer,
+                        &chunk,
+                    );
                     // A snapshot can be sent again. So a failed write, for example on a full disk,
                     // ends this attempt and not the link.
                     let complete = taken.unwrap_or_else(|error| {
                         shared
                             .log_limiter
                             .warn(&format!("Cannot store a snapshot's chunk: {error}"));
-                        if is_full(&error) && !shared.reclaim_space() {
+                        if is_full(&error) && !shared.files.reclaim_space() {
                             inputs.push(Input::NoSpaceForSnapshot(chunk.total));
                         }
                         incoming = None;
@@ -247,9 +251,7 @@ fn read_frames(
                     });
                     if let Some(part) = complete {
                         let work = SnapshotWork::Arrived { from: peer, meta: chunk.meta, part };
-                        // This fails only if the snapshot thread has ended, and then the node
-                        // stops.
-                        let _ = shared.snapshot_work.send(work);
+                        shared.files.submit(work);
                     }
                 }
             }

@@ -12,7 +12,8 @@ use super::sender;
 use crate::config::PeerAddress;
 use crate::links::contacts::Sign;
 use crate::links::link::{LinkNote, PeerLink};
-use crate::state::shared::{Shared, spawn};
+use crate::state::shared::Shared;
+use crate::state::threads::spawn;
 use crate::threading::stop::Fatal;
 
 /// The peers that this node has links to, and their addresses.
@@ -56,7 +57,7 @@ pub fn follow(shared: &Arc<Shared>, roster: &mut Roster) -> Result<(), Fatal> {
         let thread = spawn(shared, &name, move |shared| {
             sender::run(shared, &address, &link, &work);
         })?;
-        shared.link_threads.lock().push(thread);
+        shared.links.add_thread(thread);
     }
     Ok(())
 }

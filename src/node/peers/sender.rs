@@ -57,7 +57,7 @@ pub fn run(shared: &Shared, peer: &PeerAddress, link: &PeerLink, notes: &Receive
         let moved = new_address(shared, peer, lost_at).filter(|_| is_second_try);
         let dialled = moved.as_ref().unwrap_or(peer);
         let connected = connect(shared, dialled, handshake::VERSION);
-        shared.refusals.note(&dialled.address(), &connected);
+        shared.links.note_attempt(&dialled.address(), &connected);
         match connected {
             Ok(Connected { stream, tls, secret, round_trip }) => {
                 back_off = BACK_OFF_MIN;
@@ -125,7 +125,7 @@ fn new_address(shared: &Shared, peer: &PeerAddress, lost_at: Now) -> Option<Peer
     let is_heard = heard_at.is_some_and(|heard_at| heard_at > lost_at)
         && shared.silence(peer.id) < shared.config.election_timeout;
     let advertised = shared.contacts.advertised(peer.id).filter(|_| is_heard);
-    let other = advertised.or_else(|| shared.named_peer(peer.id).cloned())?;
+    let other = advertised.or_else(|| shared.addresses.named_peer(peer.id).cloned())?;
     (other.address() != peer.address()).then_some(PeerAddress { id: peer.id, ..other })
 }
 
@@ -154,7 +154,7 @@ struct Connected {
 
 /// Connects to the peer and shakes hands, in this version of the wire format or an older one.
 fn connect(shared: &Shared, peer: &PeerAddress, version: u8) -> io::Result<Connected> {
-    if shared.cuts.has(peer.id) {
+    if shared.links.is_cut(peer.id) {
         return Err(ErrorKind::TimedOut.into());
     }
     let refused = |error: HandshakeError| io::Error::new(ErrorKind::PermissionDenied, error);
@@ -163,7 +163,7 @@ fn connect(shared: &Shared, peer: &PeerAddress, version: u8) -> io::Result<Conne
     // Register the socket, so that a stop need not wait for the time-out of the handshake.
     let _registered = shared.stop.register(&connected);
     connected.set_write_timeout(Some(timeout))?;
-    let mut tls = shared.call_by_tls(peer.bare_host())?;
+    let mut tls = shared.credentials.dial_peer_tls(peer.bare_host())?;
     let mut wire = Wire::new(&*connected, &mut tls);
     connected.set_read_timeout(Some(timeout))?;
     wire.shake()?;
@@ -225,7 +225,7 @@ impl ServingLink<'_> {
             self.link.relay(&note);
         }
         core.step([Input::LinkUp(self.peer)]);
-        let mut reader = self.shared.log_reader.clone();
+        let mut reader = self.shared.files.new_log_reader();
         let (mut awaits_members, mut move_due_at) = (true, self.since);
         loop {
             // The change may find no leader, or lose against that for another member. Once it is
@@ -243,7 +243,7 @@ impl ServingLink<'_> {
                 Ok(LinkNote::Work | LinkNote::Reconnect) | Err(RecvTimeoutError::Timeout) => {}
                 Ok(LinkNote::Stop) | Err(RecvTimeoutError::Disconnected) => return Ok(Stopped),
             }
-            self.shared.peer_secrets.check(&self.secret)?;
+            self.shared.credentials.peer_secrets().check(&self.secret)?;
             if self.is_stale() {
                 return Err(io::Error::new(ErrorKind::TimedOut, "no sign of life"));
             }
@@ -259,11 +259,12 @@ impl ServingLink<'_> {
     }
 
     fn is_stale(&self) -> bool {
-        let Shared { contacts, clock, config, core, cuts, .. } = self.shared;
+        let Shared { contacts, clock, config, core, links, .. } = self.shared;
         let is_stale_after = |time| contacts.is_stale(clock.now(), self.peer, self.since, time);
         let timeout = || core.timeouts().link(self.round_trip.max(core.round_trip(self.peer)));
         // The first check spares a working link the core's lock.
-        cuts.has(self.peer) || is_stale_after(config.election_timeout) && is_stale_after(timeout())
+        links.is_cut(self.peer)
+            || is_stale_after(config.election_timeout) && is_stale_after(timeout())
     }
 
     /// Writes the output, then the next part of a long message or a snapshot. Only one part at a
@@ -279,7 +280,7 @@ impl ServingLink<'_> {
         // The peer gets the newest snapshot instead.
         if output
             .snapshot
-            .take_if(|(_, it)| self.shared.snapshots.must_end_transfer(it.meta()))
+            .take_if(|(_, it)| self.shared.files.snapshots().must_end_transfer(it.meta()))
             .is_some()
         {
             let peer = self.peer;
@@ -332,7 +333,7 @@ impl ServingLink<'_> {
     }
 
     fn open_snapshot(&self, output: &mut LinkOutput, meta: SnapshotMeta) {
-        match self.shared.snapshots.open_to_send(meta, OutgoingSnapshot::CHUNK_BYTES) {
+        match self.shared.files.snapshots().open_to_send(meta, OutgoingSnapshot::CHUNK_BYTES) {
             Ok(snapshot) => {
                 let (index, peer) = (meta.index, self.peer);
                 log::info!(target: "NodeSync", "Sending the snapshot at index {index} to {peer}");

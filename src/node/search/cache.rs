@@ -20,7 +20,7 @@ const STOP_DELAY_MAX: Duration = Duration::from_secs(2);
 /// Gives the indexes their cache. Call it before any entry is applied.
 pub fn open(shared: &Shared) {
     let files = IndexFiles(Arc::new(FileDisk::new(&shared.config.dir)));
-    let is_suspect = shared.start_trace.crashes().is_some_and(Crashes::disables_indexes);
+    let is_suspect = shared.boot.trace().crashes().is_some_and(Crashes::disables_indexes);
     shared.store.indexes().open_cache(Box::new(files), is_suspect);
 }
 

@@ -6,7 +6,8 @@ use std::time::{Duration, Instant};
 
 use super::cache;
 use crate::state::queues::SnapshotWork;
-use crate::state::shared::{Shared, spawn};
+use crate::state::shared::Shared;
+use crate::state::threads::spawn;
 
 /// The pause before a look at the backlogs. The writes of many entries then share one wake-up.
 const PAUSE: Duration = Duration::from_millis(2);
@@ -39,7 +40,7 @@ pub fn collect_pages(shared: &Shared) {
 fn wake(shared: &Shared) {
     let mut queue = shared.search.queue.lock();
     if !queue.has_indexer && !queue.is_closed {
-        let owned = shared.itself.upgrade().expect("the caller has borrowed it from its owner");
+        let owned = shared.to_arc();
         for (name, run) in [("index", run as fn(&Shared)), ("index-cache", cache::run)] {
             match spawn(&owned, name, move |shared| run(shared)) {
                 Ok(handle) => queue.handles.push(handle),
@@ -62,7 +63,7 @@ fn run(shared: &Shared) {
         while !shared.stop.is_set() && work(shared) {}
         if began.elapsed() >= BUILD_MIN {
             // The shares of a build leave deltas in the slots, as those of a snapshot do.
-            let _ = shared.snapshot_work.send(SnapshotWork::Free(store.slots.fold_deltas()));
+            shared.files.submit(SnapshotWork::Free(store.slots.fold_deltas()));
         }
         let has_memory = store.indexes_may_grow();
         if !has_memory {
@@ -93,7 +94,7 @@ fn work(shared: &Shared) -> bool {
     let has_worked = store.work_on_indexes();
     if must_collect {
         mimalloc::collect(false);
-        let _ = shared.snapshot_work.send(SnapshotWork::Purge);
+        shared.files.submit(SnapshotWork::Purge);
     }
     // Writes may wait for this progress, and the next heartbeat would be late.
     if was_narrowed {

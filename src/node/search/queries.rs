@@ -17,7 +17,8 @@ use parking_lot::MutexGuard;
 
 use crate::state::script_thread::JobOwner;
 use crate::state::search_threads::SearchQueue;
-use crate::state::shared::{Shared, spawn};
+use crate::state::shared::Shared;
+use crate::state::threads::spawn;
 
 /// The most threads for fast queries. More would only take turns on the processors.
 static FAST_THREADS_MAX: LazyLock<usize> =
@@ -99,7 +100,7 @@ fn add_thread_for(shared: &Shared, queue: &mut SearchQueue, jobs: usize) {
     if queue.is_closed || queue.idle >= jobs || queue.searchers >= threads_max {
         return;
     }
-    let owned = shared.itself.upgrade().expect("the caller has borrowed it from its owner");
+    let owned = shared.to_arc();
     match spawn(&owned, &format!("search-{}", queue.searchers), |shared| run(shared)) {
         Ok(handle) => {
             queue.handles.push(handle);

@@ -35,7 +35,7 @@ pub fn read(path: &Path) -> Result<AclFile, String> {
 /// Answers [`NodeRequest::AclFile`](nodesync_protocol::NodeRequest::AclFile).
 pub fn answer(shared: &Shared, saves: bool) -> Reply {
     let path = shared.config.users.aclfile.as_ref().expect("the session has checked the setting");
-    let node = shared.directory;
+    let node = shared.boot.incarnation();
     let command = if saves {
         save(shared, node, path)
     } else {

@@ -21,7 +21,8 @@ use nodesync_store::{Snapshot, Stats};
 use crate::clients::backup_stream::{BackupPart, BackupStream, PIECE_BYTES};
 use crate::process::files::SnapshotFile;
 use crate::state::queues::{ApplyJob, BackupSnapshot, SnapshotHold, SnapshotWork};
-use crate::state::shared::{PanicWatch, Shared};
+use crate::state::shared::Shared;
+use crate::state::threads::PanicWatch;
 use crate::threading::stop::Stop;
 use crate::threading::waker::waker;
 
@@ -130,7 +131,7 @@ pub fn stopping() -> io::Error {
 
 /// Runs a part of a backup in a thread of the pool.
 pub fn spawn(shared: &Shared, work: impl FnOnce(&Shared) + Send + 'static) -> io::Result<()> {
-    let owned = shared.itself.upgrade().expect("the caller has borrowed it from its owner");
+    let owned = shared.to_arc();
     // Backups have a small limit of their own, so clients cannot use up their threads.
     shared.pool.run(Box::new(move || {
         let watch = PanicWatch(&owned);
@@ -225,7 +226,7 @@ fn wait_while(shared: &Shared, mut must_wait: impl FnMut() -> bool) -> io::Resul
 /// Gives the store its maps back.
 fn detach(shared: &Shared, snapshot: Snapshot) -> Snapshot {
     let snapshot = snapshot.detached();
-    let _ = shared.snapshot_work.send(SnapshotWork::Free(shared.store.slots.fold_deltas()));
+    shared.files.submit(SnapshotWork::Free(shared.store.slots.fold_deltas()));
     snapshot
 }
 
@@ -251,7 +252,7 @@ fn encode(
     // Before the wait for the reader: the apply thread may be waiting for this. The snapshot
     // thread still has the replaced values that the backup has shared, so it ends the hold.
     drop(hold.maps);
-    let _ = shared.snapshot_work.send(SnapshotWork::Release(hold.snapshot));
+    shared.files.submit(SnapshotWork::Release(hold.snapshot));
     let last = match written.and_then(|()| spilled.map(|file| file.read()).transpose()) {
         Ok(None) => return,
         Ok(Some(rest)) => BackupPart::Spilled(rest),
@@ -320,7 +321,7 @@ impl Outlet<'_> {
             Some(file) => file,
             none => {
                 log::info!(target: "NodeSync", "Memory is short: a backup spills to the disk");
-                none.insert(self.shared.snapshots.begin_for_backup()?)
+                none.insert(self.shared.files.snapshots().begin_for_backup()?)
             }
         };
         file.write(piece)

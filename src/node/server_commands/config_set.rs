@@ -2,7 +2,6 @@
 
 use nodesync_protocol::{Changes, Reply, setting};
 use nodesync_raft::replica::Input;
-use nodesync_store::Change;
 
 use crate::config::{directive_warning, redis_log_level};
 use crate::process::memory::{MemoryLimits, check_process_memory, process_limit};
@@ -79,42 +78,32 @@ fn change_limits(shared: &Shared, changes: &Changes) -> Option<Reply> {
     }
     let limits = MemoryLimits { data: memory_max, ..shared.memory_limits() };
     // The feed shrinks first, or keys would be evicted for its old changes.
-    let old_changes = resize_feed(shared, limits.feed_bytes(feed_max));
-    set_limits(config, store, &shared.snapshots, memory_max, disk_max);
+    let old_changes = shared.feed.resize(store, limits.feed_bytes(feed_max));
+    set_limits(config, store, shared.files.snapshots(), memory_max, disk_max);
     // The client's next write must be judged by the new limits.
     let is_outdated = was_tiered || disk_max > 0 || !old_changes.is_empty();
     let measured = is_outdated.then(|| shared.measure_store());
     let inputs = [Input::DiskBound(disk_max)].into_iter().chain(measured);
     let buffers = limits.buffers(config, disk_max);
     core.step(inputs.chain([Input::MemoryBound(memory_max), Input::BufferBounds(buffers)]));
-    let _ = shared.snapshot_work.send(SnapshotWork::Discard(Box::new(old_changes)));
+    shared.files.submit(SnapshotWork::Discard(Box::new(old_changes)));
     None
-}
-
-/// Returns the old changes that no longer fit.
-fn resize_feed(shared: &Shared, bytes_max: usize) -> Vec<Change> {
-    let mut feed = shared.feed.write();
-    // Under the lock: the apply thread looks at the feed again after each entry.
-    if !feed.is_on() {
-        feed.begin_at(&shared.store);
-    }
-    feed.set_bytes_max(bytes_max)
 }
 
 /// Applies all `changes`, or none of them.
 pub fn configure(shared: &Shared, changes: &Changes) -> Reply {
     // Otherwise two clients could leave the store, the replica and CONFIG GET with different
     // values.
-    let _one_at_a_time = shared.settings_change.lock();
+    let _one_at_a_time = shared.settings.begin_change();
     // Each client needs a descriptor, and the node has reserved those that it needs itself.
     if setting::MAXCLIENTS
         .changed(changes)
-        .is_some_and(|count| count as usize > shared.connection_limits.clients)
+        .is_some_and(|count| count as usize > shared.connections.limits().clients)
     {
         return Reply::error(format!(
             "ERR CONFIG SET failed (possibly related to argument 'maxclients') - The operating \
              system is not able to handle the specified number of clients, try with {}",
-            shared.connection_limits.clients
+            shared.connections.limits().clients
         ));
     }
     let stated = setting::PROCESS_MEMORY.changed(changes);
@@ -141,7 +130,7 @@ pub fn configure(shared: &Shared, changes: &Changes) -> Reply {
 
 /// Takes in the memory that the system allows now. A container can be resized while it runs.
 pub fn follow_system_limit(shared: &Shared, system_bytes: u64) {
-    let _one_at_a_time = shared.settings_change.lock();
+    let _one_at_a_time = shared.settings.begin_change();
     shared.gauge.set_system_limit(system_bytes);
     resize(shared);
 }
@@ -193,8 +182,7 @@ fn apply(shared: &Shared, changes: &Changes) {
 
     // These exist before the node does, and act only on a change.
     if let Some(time) = setting::KEEP_FLUSHED.changed(changes) {
-        shared.kept_flushes.set_keep_seconds(time.as_secs());
-        let _ = shared.snapshot_work.send(SnapshotWork::TrimFlushes);
+        shared.files.keep_flushes_for(time);
     }
     if let Some(level) = setting::LOGLEVEL.changed(changes) {
         log::set_max_level(redis_log_level(&level));

@@ -39,7 +39,7 @@ pub(super) fn leader(shared: &Shared) -> Option<NodeId> {
 /// `getaddrinfo`.
 fn address(shared: &Shared, node: NodeId) -> (String, u16) {
     if node == shared.id {
-        return shared.advertised();
+        return shared.addresses.advertised();
     }
     let peer = shared.contacts.advertised(node).or_else(|| shared.address_of(node));
     peer.map(|peer| (peer.bare_host().to_string(), peer.port)).unwrap_or_default()
@@ -153,7 +153,9 @@ const ON_REQUEST: [&str; 4] = ["Commandstats", "Executionstats", "Latencystats",
 /// INFO (Redis): the requested sections, or the default ones, for a client of this database.
 pub fn info(shared: &Shared, wanted: &[String], database: Database) -> String {
     let sections: [(&str, Section); 19] = [
-        ("Server", |shared, status, out| server(shared, status, "standalone", shared.port, out)),
+        ("Server", |shared, status, out| {
+            server(shared, status, "standalone", shared.addresses.port(), out)
+        }),
         ("Clients", clients),
         ("Memory", memory),
         ("Persistence", persistence),
@@ -250,9 +252,9 @@ fn server(shared: &Shared, status: &Status, mode: &str, port: u16, out: &mut Str
     line(out, "multiplexing_api", "epoll");
     line(out, "process_id", std::process::id());
     // As in Redis, it differs for each run and has 40 digits.
-    line(out, "run_id", format!("{:08x}{:032x}", shared.id.0, shared.boot));
+    line(out, "run_id", format!("{:08x}{:032x}", shared.id.0, shared.boot.id()));
     line(out, "node_id", shared.id);
-    line(out, "boot", shared.boot);
+    line(out, "boot", shared.boot.id());
     line(out, "cluster", &shared.config.cluster);
     let founding = shared.core.greeting().founding;
     let id = founding.map_or("none".into(), |founding| format!("{:016x}", founding.id));
@@ -264,11 +266,11 @@ fn server(shared: &Shared, status: &Status, mode: &str, port: u16, out: &mut Str
     let is_waived =
         shared.store.users().get().is_password_waived(shared.server_info.password_digest());
     line(out, "requirepass_waived", yes_or_no(is_waived));
-    line(out, "tls_certificate_expiry_time", shared.certificate_expiry().unwrap_or(-1));
+    line(out, "tls_certificate_expiry_time", shared.credentials.certificate_expiry().unwrap_or(-1));
     line(out, "tcp_port", port);
     line(out, "availability_zone", shared.zone_of(shared.id).unwrap_or_default());
-    line(out, "uptime_in_seconds", shared.started.elapsed().as_secs());
-    line(out, "uptime_in_days", shared.started.elapsed().as_secs() / 86_400);
+    line(out, "uptime_in_seconds", shared.boot.uptime().as_secs());
+    line(out, "uptime_in_days", shared.boot.uptime().as_secs() / 86_400);
     line(out, "server_time_usec", wall_micros());
     line(out, "hz", shared.server_info.config.get("hz"));
     line(out, "config_file", "");
@@ -278,12 +280,13 @@ fn clients(shared: &Shared, status: &Status, out: &mut String) {
     line(out, "connected_clients", shared.clients.count());
     line(out, "maxclients", shared.maxclients());
     let limit = shared
-        .connection_limits
+        .connections
+        .limits()
         .limit
         .map_or("none".to_string(), |files| format!("nofile {files}"));
     line(out, "maxclients_lowered_by", limit);
-    line(out, "maxclients_unauthenticated", shared.connection_limits.strangers);
-    let unknown = shared.strangers.count() + shared.visitors.count();
+    line(out, "maxclients_unauthenticated", shared.connections.limits().strangers);
+    let unknown = shared.connections.unauthenticated();
     line(out, "unauthenticated_connections", unknown);
     line(out, "blocked_clients", status.pending.0 + shared.clients.blocked());
     let (awaited_keys, awaited_streams) = shared.core.pops.count_keys();
@@ -412,7 +415,7 @@ fn persistence(shared: &Shared, status: &Status, out: &mut String) {
             move_status,
             local_bytes,
             dropped,
-        } = shared.backups.lock().clone();
+        } = shared.backups.progress();
         let one_line = |text: Option<String>| text.unwrap_or_default().replace(['\r', '\n'], " ");
         line(out, "backup_error", one_line(error));
         line(out, "backup_delete_error", one_line(delete_error));
@@ -429,8 +432,9 @@ fn persistence(shared: &Shared, status: &Status, out: &mut String) {
     }
     line(out, "snapshot_index", status.snapshot);
     line(out, "retained_log_bytes", shared.core.retained_bytes());
-    line(out, "kept_flushes_bytes", shared.kept_flushes.bytes());
-    let (keys, until) = shared.kept_flushes.undoable(shared.core.time()).unwrap_or_default();
+    line(out, "kept_flushes_bytes", shared.files.kept_flushes().bytes());
+    let (keys, until) =
+        shared.files.kept_flushes().undoable(shared.core.time()).unwrap_or_default();
     line(out, "undoable_flush_keys", keys);
     line(out, "undoable_flush_until", until.0 / 1000);
     line(out, "disk_total_bytes", shared.samples.volume_bytes.load(Ordering::Relaxed));
@@ -441,8 +445,8 @@ fn persistence(shared: &Shared, status: &Status, out: &mut String) {
     line(out, "disk_data_max_bytes", status.disk_data_max.map_or(-1, i128::from));
     line(out, "disks_refuse_data", yes_or_no(status.disks_refuse_data));
     line(out, "disks_stop_reads", yes_or_no(status.disks_stop_reads));
-    line(out, "recovery_ms", shared.recovery.as_millis());
-    let crashes = shared.start_trace.crashes().filter(|crashes| crashes.is_loop());
+    line(out, "recovery_ms", shared.boot.recovery_time().as_millis());
+    let crashes = shared.boot.trace().crashes().filter(|crashes| crashes.is_loop());
     line(out, "crash_loop_starts", crashes.map_or(0, |crashes| crashes.count()));
     line(out, "crash_loop_entry", crashes.and_then(|crashes| crashes.fatal_entry()).unwrap_or(0));
 }
@@ -493,8 +497,7 @@ fn stats(shared: &Shared, _: &Status, out: &mut String) {
     line(out, "strong_read_batches", clients.reads.load(Ordering::Relaxed));
     line(out, "eventual_write_batches", clients.stamps.load(Ordering::Relaxed));
     line(out, "eventual_read_batches", clients.local_reads.load(Ordering::Relaxed));
-    let closed = [&shared.strangers, &shared.visitors];
-    let closed: u64 = closed.iter().map(|them| them.closed.load(Ordering::Relaxed)).sum();
+    let closed = shared.connections.closed_unauthenticated();
     line(out, "closed_unauthenticated_connections", closed);
     line(out, "log_lines_dropped", dropped_lines());
     let [channels, patterns, shard_channels] = shared.pubsub.counts();
@@ -571,11 +574,11 @@ fn replication(shared: &Shared, status: &Status, out: &mut String) {
 /// The replicas that have sent PSYNC. They are no `slave` lines: clients and Sentinels would take
 /// them for members.
 fn redis_replica_lines(shared: &Shared, kept_replica: Option<String>, out: &mut String) {
-    let replicas = shared.redis_replicas.lock();
-    let (links, now) = (replicas.links(), shared.clock.now());
-    let error = replicas.error(now).unwrap_or_default();
-    let (full_copies, resumptions) = (replicas.full_copies, replicas.resumptions);
-    drop(replicas);
+    let now = shared.clock.now();
+    let (links, error, full_copies, resumptions) = shared.feed.read_replicas(|replicas| {
+        let error = replicas.error(now).unwrap_or_default();
+        (replicas.links(), error, replicas.full_copies, replicas.resumptions)
+    });
     line(out, "backups_in_progress", shared.clients.backups());
     line(out, "redis_replicas", links.len());
     line(out, "redis_replica_full_syncs", full_copies);
@@ -645,7 +648,7 @@ fn raft(shared: &Shared, status: &Status, out: &mut String) {
     }
     let awaited = shared.server_info.awaited.ids();
     line(out, "raft_waits_for", awaited.as_deref().unwrap_or("none"));
-    if let Some(obstacle) = &*shared.join_obstacle.lock() {
+    if let Some(obstacle) = shared.membership.join_obstacle() {
         line(out, "raft_join_obstacle", obstacle);
     }
     let has_caught_up = yes_or_no(shared.has_caught_up(status));

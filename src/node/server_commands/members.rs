@@ -1,7 +1,5 @@
 //! The answers to MEMBER.
 
-use std::sync::atomic::Ordering;
-
 use nodesync_base::types::{
     Member, MemberChange, MemberRole, NodeId, Rejected, Unchangeable, Value,
 };
@@ -94,13 +92,13 @@ pub fn list(shared: &Shared, address: impl Fn(NodeId) -> String) -> Reply {
 
 /// MEMBER FOUNDERS: the cluster's name, and the ids of its founders.
 pub fn founders(shared: &Shared) -> Reply {
-    let ids = shared.founders.iter().map(|id| Reply::Integer(id.0.into()));
+    let ids = shared.membership.founders().iter().map(|id| Reply::Integer(id.0.into()));
     Reply::Array([Reply::text(shared.config.cluster.clone())].into_iter().chain(ids).collect())
 }
 
 /// MEMBER CONFIRMMOVE. The threads of the archive and of the backups act on it within a second.
 pub fn confirm_move(shared: &Shared) -> Reply {
-    if !shared.is_move_confirmed.swap(true, Ordering::Relaxed) {
+    if shared.addresses.confirm_move() {
         log::info!(target: "NodeSync", "An operator has confirmed that this cluster has moved");
     }
     Reply::OK

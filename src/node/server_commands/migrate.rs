@@ -27,7 +27,8 @@ use nodesync_service::{Answer, ForwardedRequest, Rendering, Request, RoutedComma
 use target::Target;
 
 use crate::clients::registry::{ConnectedClient, MigrationState};
-use crate::state::shared::{PanicWatch, Shared};
+use crate::state::shared::Shared;
+use crate::state::threads::PanicWatch;
 use crate::threading::waiter::Waiter;
 
 /// The clients that may migrate keys at the same time. Each has a thread and a socket.
@@ -73,7 +74,7 @@ fn begin(
 ) -> Result<(), String> {
     let too_many = || format!("{MIGRATIONS_MAX} clients of this node run MIGRATE already");
     let counted = shared.clients.migration(MIGRATIONS_MAX).ok_or_else(too_many)?;
-    let owned = shared.itself.upgrade().expect("the caller has borrowed it from its owner");
+    let owned = shared.to_arc();
     let (client, migration) = (Arc::clone(client), Arc::clone(migration));
     let task = move || {
         let watch = PanicWatch(&owned);
@@ -84,7 +85,7 @@ fn begin(
     };
     shared
         .pool
-        .run_within(shared.connection_limits.threads, Box::new(task))
+        .run_within(shared.connections.limits().threads, Box::new(task))
         .map_err(|error| error.to_string())
 }
 

@@ -166,7 +166,7 @@ pub fn describe(shared: &Shared, question: &NodeRequest) -> Option<Reply> {
             Reply::Verbatim(info(shared, sections, *database))
         }
         NodeRequest::Leader => Reply::leader(leader(shared)),
-        NodeRequest::LastSave => Reply::Integer(shared.saves.lock().saved_at.cast_signed()),
+        NodeRequest::LastSave => Reply::Integer(shared.saves.status().saved_at.cast_signed()),
         NodeRequest::Nodes => nodes(shared),
         NodeRequest::Shard(question) => shard::answer(shared, *question),
         NodeRequest::KeysInSlot { database, slot, listed } => {
@@ -237,7 +237,7 @@ fn cut_links(shared: &Shared, peer: Option<NodeId>, are_cut: bool) -> Reply {
     if chosen.is_empty() {
         return Reply::error("ERR there is no such peer");
     }
-    shared.cuts.set(&chosen, are_cut);
+    shared.links.set_cut(&chosen, are_cut);
     for link in chosen.iter().filter_map(|peer| shared.core.link(*peer)) {
         link.note(LinkNote::Reconnect);
     }

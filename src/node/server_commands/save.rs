@@ -6,7 +6,6 @@ use std::path::Path;
 use std::sync::Arc;
 
 use crossbeam_channel::bounded;
-use nodesync_base::clock::wall_micros;
 use nodesync_base::types::Rejected;
 use nodesync_protocol::Reply;
 use nodesync_service::{Answer, Request};
@@ -15,24 +14,16 @@ use super::backup_writer::{self, stopping};
 use super::sync::{Purpose, RdbFile};
 use crate::process::atomic_file::replace;
 use crate::process::dump_file::keep_original;
+use crate::state::saves::{AfterSave, SaveStart};
 use crate::state::shared::Shared;
 
 /// Answers [`NodeRequest::Save`](nodesync_protocol::NodeRequest::Save), in the words of Redis.
 pub fn begin(shared: &Shared, stops: bool) -> Reply {
-    let mut saves = shared.saves.lock();
-    let number = saves.latest + 1;
-    if stops {
-        saves.stops_after = Some(number);
-    }
-    if saves.is_running && stops {
-        // The running attempt lacks the latest writes. Its end begins the next one.
-        return Reply::Integer(number);
-    }
-    if saves.is_running {
-        return Reply::error("ERR Background save already in progress");
-    }
-    (saves.latest, saves.is_running) = (number, true);
-    drop(saves);
+    let number = match shared.saves.begin(stops) {
+        SaveStart::Begun(number) => number,
+        SaveStart::Queued(number) => return Reply::Integer(number),
+        SaveStart::Refused => return Reply::error("ERR Background save already in progress"),
+    };
     if let Err(error) = backup_writer::spawn(shared, run) {
         finish(shared, Err(format!("no thread for the save: {error}")));
     }
@@ -41,16 +32,12 @@ pub fn begin(shared: &Shared, stops: bool) -> Reply {
 
 /// Answers [`NodeRequest::SaveResult`](nodesync_protocol::NodeRequest::SaveResult).
 pub fn result(shared: &Shared, number: i64, waits: bool) -> Reply {
-    let saves = shared.saves.lock();
-    match &saves.error {
-        _ if !waits && saves.latest_snapshot >= number => {
-            Reply::Simple("Background saving started")
-        }
-        _ if saves.latest_success >= number => Reply::OK,
-        Some(error) if saves.latest >= number + i64::from(saves.is_running) => {
-            Reply::error(format!("ERR {error}"))
-        }
-        _ => Reply::Null,
+    let progress = shared.saves.progress(number);
+    match progress.outcome {
+        _ if !waits && progress.has_snapshot => Reply::Simple("Background saving started"),
+        Some(Ok(())) => Reply::OK,
+        Some(Err(error)) => Reply::error(format!("ERR {error}")),
+        None => Reply::Null,
     }
 }
 
@@ -65,19 +52,10 @@ fn finish(shared: &Shared, changes: Result<u64, String>) {
         Ok(_) => log::info!(target: "NodeSync", "DB saved on disk"),
         Err(error) => log::warn!(target: "NodeSync", "SAVE has failed: {error}"),
     }
-    let mut saves = shared.saves.lock();
-    if let Ok(changes) = changes {
-        (saves.latest_success, saves.changes) = (saves.latest, changes);
-        saves.saved_at = wall_micros() / 1_000_000;
-    }
-    (saves.is_running, saves.error) = (false, changes.err());
-    let (latest, stops_after) = (saves.latest, saves.stops_after);
-    drop(saves);
-    match stops_after {
-        Some(last) if last > latest => _ = begin(shared, false),
-        // Also after a failure: unlike Redis, the node loses nothing by that.
-        Some(_) => shared.stop.ask(),
-        None => {}
+    match shared.saves.finish(changes) {
+        AfterSave::SaveAgain => _ = begin(shared, false),
+        AfterSave::Stop => shared.stop.ask(),
+        AfterSave::Nothing => {}
     }
 }
 
@@ -97,7 +75,7 @@ fn write(shared: &Shared, path: &Path) -> io::Result<u64> {
         _ = ready.send(stream)
     })?;
     let mut stream = pending.recv().map_err(|_| stopping())??;
-    replace(path, shared.directory, 0o666, |file| {
+    replace(path, shared.boot.incarnation(), 0o666, |file| {
         while let Some(piece) = stream.next_piece()? {
             file.write_all(&piece)?;
         }

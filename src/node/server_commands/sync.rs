@@ -154,8 +154,7 @@ enum Encoded {
 impl BackupFormat for RdbFile {
     fn note_snapshot(&self, shared: &Shared) {
         if self.purpose == Purpose::Save {
-            let mut saves = shared.saves.lock();
-            saves.latest_snapshot = saves.latest;
+            shared.saves.note_snapshot();
         }
     }
 

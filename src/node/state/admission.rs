@@ -1,14 +1,14 @@
 //! Admission: whether the node has a place for a new client.
 
 use std::io::{self, Write};
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::os::fd::BorrowedFd;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use nodesync_client::tls::Tls;
 use nodesync_commands::table::excerpt;
-use nodesync_protocol::{AuditEvent, AuditKind};
+use nodesync_protocol::{AuditEvent, AuditKind, setting};
 use nodesync_service::{Session, SessionDriver};
 use socket2::SockRef;
 
@@ -16,6 +16,30 @@ use super::shared::Shared;
 use crate::clients::descriptors::RESERVED;
 use crate::clients::registry::ConnectedClient;
 use crate::clients::strangers::TOO_MANY_CLIENTS;
+
+impl Shared {
+    /// The number of clients that may be connected at a time.
+    pub fn maxclients(&self) -> usize {
+        self.server_info.config.read(setting::MAXCLIENTS) as usize
+    }
+
+    /// The places that clients may take now. Links to other groups need descriptors too, and their
+    /// number is not known at the start. Redis also counts its cluster's links as clients.
+    pub fn places(&self) -> usize {
+        self.maxclients().saturating_sub(self.groups.links.load(Ordering::Relaxed)).max(1)
+    }
+
+    /// True if a client needs a password.
+    pub fn needs_login(&self) -> bool {
+        self.config.password.is_some() || self.store.users().get().need_login(None)
+    }
+
+    /// Records a wrong password of a peer or client at this address.
+    pub fn note_wrong_password(&self, address: IpAddr) {
+        self.clients.wrong_passwords.fetch_add(1, Ordering::Relaxed);
+        self.log_limiter.warn(&format!("Wrong password from a client at {address}"));
+    }
+}
 
 /// True if a new connection counts as a stranger until it has authenticated.
 pub fn is_strange(shared: &Shared) -> bool {
@@ -26,7 +50,7 @@ pub fn is_strange(shared: &Shared) -> bool {
 pub fn certified_names(shared: &Shared, tls: Option<&Tls>) -> Option<Vec<String>> {
     let tls = tls?;
     let names = tls.certified_names(shared.config.tls.user_field)?;
-    (!shared.certificates.is_server_only(tls.chain())).then_some(names)
+    (!shared.credentials.is_server_only(tls)).then_some(names)
 }
 
 /// True if its certificate will log a connection in, so that it may stay silent like any client.
@@ -75,14 +99,14 @@ pub fn admit(
     // Places beyond `max` are for peers, which have up to two connections each. Strangers and
     // visitors are closed when a peer needs a place, other connections are not. So if those use the
     // peers' places, admit no client, even if fewer than `max` are registered.
-    let giving_way = shared.strangers.count() + shared.visitors.count();
+    let giving_way = shared.connections.unauthenticated();
     let staying = shared.clients.connections().saturating_sub(giving_way);
     let is_full = staying > max + 2 * shared.config.peers.len();
     let max = if is_full { 0 } else { max };
     let mut client = shared.clients.enter(address, max);
     // Close a client that has not authenticated, and give its place to this one. It leaves in a
     // moment.
-    if client.is_none() && !is_full && shared.strangers.evict_for_a_client() {
+    if client.is_none() && !is_full && shared.connections.evict_for_a_client() {
         client = shared.clients.enter(address, max + RESERVED);
     }
     if client.is_none() {

@@ -10,8 +10,8 @@
 //!
 //! **A panic under the lock.** The lock does not poison: while the panicking thread unwinds, other
 //! threads may find a half-finished step. `Shell::begin_turn` detects that. The panic stops the
-//! node ([`PanicWatch`](super::shared::PanicWatch)) and its cause is kept, so this state lasts only
-//! for moments.
+//! node ([`PanicWatch`](super::threads::PanicWatch)) and its cause is kept, so this state lasts
+//! only for moments.
 
 use std::io;
 use std::sync::Arc;

@@ -28,11 +28,11 @@ impl Shared {
         let config = &self.config;
         Declarer {
             id: self.id,
-            directory: self.directory,
+            directory: self.boot.incarnation(),
             policy: config.eviction_policy.clone(),
             encryption: Encryption::of(&config.encrypt_to().unwrap_or_default()),
             password: self.server_info.password_digest(),
-            declares_password: self.declares_password,
+            declares_password: self.settings.declares_password(),
             uploads: config.archive.is_some() || config.backups.is_some(),
         }
     }

@@ -97,8 +97,11 @@ fn relay(shared: &Shared, publication: &Publication) {
         let mut sent = shared.pubsub.sent.lock();
         send_marker(shared, &mut sent);
         sent.number += 1;
-        let relayed =
-            Relayed { boot: shared.boot, number: sent.number, publication: publication.clone() };
+        let relayed = Relayed {
+            boot: shared.boot.id(),
+            number: sent.number,
+            publication: publication.clone(),
+        };
         let lost = shared.core.relay(&Arc::new(relayed));
         shared.pubsub.lost.fetch_add(lost as u64, Ordering::Relaxed);
     }
@@ -116,7 +119,7 @@ pub fn mark_entry(shared: &Shared, entry: Index, is_awaited: bool) {
 
 fn send_marker(shared: &Shared, sent: &mut Sent) {
     if let Some(publication) = sent.marker.take().map(Marker::to_note) {
-        shared.core.relay(&Arc::new(Relayed { boot: shared.boot, number: 0, publication }));
+        shared.core.relay(&Arc::new(Relayed { boot: shared.boot.id(), number: 0, publication }));
     }
 }
 
@@ -166,7 +169,7 @@ fn send_note(shared: &Shared, note: fn(&Shared) -> String) {
     // Of two concurrent changes, the later one must also be the later note.
     let _in_order = shared.pubsub.sent.lock();
     let publication = SentinelChannel::Host.message(note(shared));
-    shared.core.relay(&Arc::new(Relayed { boot: shared.boot, number: 0, publication }));
+    shared.core.relay(&Arc::new(Relayed { boot: shared.boot.id(), number: 0, publication }));
 }
 
 fn settings_note(shared: &Shared) -> String {
@@ -191,7 +194,7 @@ pub fn first_notes(shared: &Shared) -> Vec<Arc<Relayed>> {
     let notes =
         [ports, zone, settings].into_iter().flatten().map(|it| SentinelChannel::Host.message(it));
     notes
-        .map(|publication| Arc::new(Relayed { boot: shared.boot, number: 0, publication }))
+        .map(|publication| Arc::new(Relayed { boot: shared.boot.id(), number: 0, publication }))
         .collect()
 }
 

@@ -15,7 +15,7 @@ fn a_change_that_was_requested_at_an_earlier_epoch_is_dropped() {
     let epoch = shared.core.members().epoch();
     // A node never dials its own address.
     let move_to = |address: &str| MemberChange::Move { id: shared.id, address: address.into() };
-    shared.member_changes.add(&move_to("127.0.0.2:1"), epoch - 1);
+    shared.membership.queue_change(&move_to("127.0.0.2:1"), epoch - 1);
     eventually("the later change is made", || {
         shared.request_change(&move_to("127.0.0.3:1"));
         shared.core.members().iter().all(|member| member.address == "127.0.0.3:1")

@@ -90,7 +90,7 @@ impl Response {
 /// Registers a connection that waits for a request. If there are too many, closes the oldest one.
 pub fn waiting(shared: &Shared, socket: &Arc<TcpStream>, address: IpAddr) -> Stranger {
     let place = Place::Socket { stream: Arc::downgrade(socket), tell: false };
-    shared.visitors.take_in(Instant::now(), address, place)
+    shared.connections.await_http_request(Instant::now(), address, place)
 }
 
 /// Serves a connection until either side ends it.

@@ -110,7 +110,7 @@ fn peers(shared: &Shared, status: &Status) -> Value {
                 "last": peer.last,
                 "matched": peer.matched,
                 "heard_ms": shared.silence(peer.id).as_millis() as u64,
-                "cut": shared.cuts.has(peer.id),
+                "cut": shared.links.is_cut(peer.id),
             })
         })
         .collect()
@@ -144,7 +144,7 @@ pub fn view(shared: &Shared, request: &Request) -> Value {
         "cluster_id": founding.map(|founding| format!("{:016x}", founding.id)),
         "version": VERSION,
         "feature_level": shared.core.level().0,
-        "uptime_s": shared.started.elapsed().as_secs(),
+        "uptime_s": shared.boot.uptime().as_secs(),
         "role": status.role.as_str(),
         "zone": shared.zone_of(shared.id),
         "term": status.term,

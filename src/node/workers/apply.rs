@@ -10,7 +10,7 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
-use crossbeam_channel::{Receiver, Select, Sender};
+use crossbeam_channel::{Receiver, Select};
 use nodesync_base::types::{Entry, Evictable, Index, Level, Members, NodeId, Rejected, RequestId};
 use nodesync_groups::GroupInput;
 use nodesync_protocol::setting;
@@ -46,20 +46,14 @@ const SNAPSHOT_NEEDS_RESTART: &str =
     "the leader's snapshot takes too much memory beside the old data: the next start loads it";
 
 /// Applies until the node ends. It takes the watchdog over from the `feeder` of the start.
-pub fn run(
-    shared: &Shared,
-    mut writer: Writer,
-    jobs: &Receiver<ApplyJob>,
-    snapshot_work: &Sender<SnapshotWork>,
-    feeder: Option<Feeder>,
-) {
+pub fn run(shared: &Shared, mut writer: Writer, jobs: &Receiver<ApplyJob>, feeder: Option<Feeder>) {
     shared.store.timer.report_to(Arc::clone(&shared.executions) as _);
     cache::open(shared);
     writer.derive_indexes();
     writer.count_listeners_by(shared.pubsub.listener_count());
     indexer::note_backlogs(shared);
     let mut reads = ParkedReads::default();
-    let mut applier = Applier::new(shared, writer, snapshot_work);
+    let mut applier = Applier::new(shared, writer);
     shared.store.memory.set_snapshot_wait(applier.snapshots.waiter());
     applier.note_evictable();
     pubsub::note_applied(shared, applier.writer.applied().index);
@@ -115,7 +109,6 @@ pub fn run(
 struct Applier<'a> {
     shared: &'a Shared,
     writer: Writer,
-    snapshot_work: &'a Sender<SnapshotWork>,
     log: FileLogReader,
     /// The applied requests of this node's clients in the current piece of work.
     done: Vec<(RequestId, Answer)>,
@@ -147,16 +140,11 @@ struct Subscribers {
 }
 
 impl<'a> Applier<'a> {
-    fn new(
-        shared: &'a Shared,
-        writer: Writer,
-        snapshot_work: &'a Sender<SnapshotWork>,
-    ) -> Applier<'a> {
+    fn new(shared: &'a Shared, writer: Writer) -> Applier<'a> {
         Applier {
             shared,
             writer,
-            snapshot_work,
-            log: shared.log_reader.clone(),
+            log: shared.files.new_log_reader(),
             done: Vec::new(),
             failed: false,
             held: HeldWork::default(),
@@ -262,7 +250,7 @@ impl<'a> Applier<'a> {
             // The log relies on the snapshot by now, and is written before the node ends.
             ApplyWork::Restore(snapshot) if snapshot.is_outline() => {
                 self.failed = true;
-                self.shared.start_trace.complete();
+                self.shared.boot.trace().complete();
                 self.shared.stop.restart(Fatal::Io(SNAPSHOT_NEEDS_RESTART.into()));
             }
             ApplyWork::Restore(snapshot) => {
@@ -273,7 +261,7 @@ impl<'a> Applier<'a> {
                 self.look_ahead = LookAhead::default();
                 self.residency.restored();
                 // Freeing a large state takes long, so leave it to the snapshot thread.
-                let _ = self.snapshot_work.send(SnapshotWork::Discard(replaced));
+                self.shared.files.submit(SnapshotWork::Discard(replaced));
                 self.publish_changes(subscribers, None);
                 self.send_messages(subscribers, None, false, false);
                 pubsub::note_applied(self.shared, self.writer.applied().index);
@@ -336,7 +324,7 @@ impl<'a> Applier<'a> {
         }
         let Some(founding) = self.writer.founding() else { return };
         // This is rare, and the log has both already.
-        match self.shared.data_dir.lock().found(founding, level) {
+        match self.shared.boot.record_cluster(founding, level) {
             Ok(true) => self.noted = Some(level),
             Ok(false) => {}
             Err(error) => self.shared.stop.fail(Fatal::Io(error.to_string())),
@@ -348,7 +336,7 @@ impl<'a> Applier<'a> {
         let Shared { core, pubsub, feed, store, groups, .. } = self.shared;
         let wanted = Subscribers {
             notifications: pubsub.wants_changes(),
-            feed: feed.read().is_on(),
+            feed: feed.is_on(),
             caches: core.caches.are_used(),
             blocked_clients: core.pops.are_there(),
         };
@@ -357,7 +345,7 @@ impl<'a> Applier<'a> {
         // Another group names its classes only when it fetches the events.
         self.writer.want_subkeys(is_heard_elsewhere || is_heard && pubsub.wants_subkeys());
         self.writer.want_changes(is_heard || wanted.feed || wanted.caches);
-        self.writer.want_deltas(wanted.feed && self.shared.feeds_replicas.load(Ordering::Relaxed));
+        self.writer.want_deltas(wanted.feed && feed.wants_deltas());
         // Another group's watch may begin while the entry is applied.
         self.writer.want_filled(wanted.blocked_clients || store.layout_revision() > 0);
         wanted
@@ -384,13 +372,12 @@ impl<'a> Applier<'a> {
             }
         }
         if wanted.feed {
-            let old = self.shared.feed.write().take_entry(writer);
+            let old = self.shared.feed.append_entry(writer);
             if old.iter().any(Change::has_object) {
-                let _ = self.snapshot_work.send(SnapshotWork::Discard(Box::new(old)));
+                self.shared.files.submit(SnapshotWork::Discard(Box::new(old)));
             }
-        } else if self.shared.feed.read().is_on() {
-            // CONFIG SET has turned it on during this entry, whose changes were not noted.
-            self.shared.feed.write().begin_at(&self.shared.store);
+        } else {
+            self.shared.feed.skip_entry(&self.shared.store);
         }
     }
 
@@ -479,14 +466,15 @@ impl<'a> Applier<'a> {
         if self.digest.upgrade().is_none() {
             let digest = Arc::new(digest);
             self.digest = Arc::downgrade(&digest);
-            let _ = self.snapshot_work.send(SnapshotWork::Digest(index, digest));
+            self.shared.files.submit(SnapshotWork::Digest(index, digest));
         }
     }
 
     /// Applies the entries. Returns the time that it took.
     fn apply_entries(&mut self, entries: &[Entry]) -> Result<Duration, Fatal> {
         let begun = Instant::now();
-        let Shared { id, boot, server_info, start_trace, .. } = self.shared;
+        let Shared { id, boot, server_info, .. } = self.shared;
+        let start_trace = boot.trace();
         self.writer.let_changes_take(server_info.config.read(setting::FEED_MEMORY) as usize);
         start_trace.note_entry(entries.first().map(|entry| entry.index));
         let notes_each_entry = start_trace.wants_each_entry();
@@ -496,7 +484,7 @@ impl<'a> Applier<'a> {
             }
             self.residency.await_write_buffer(entry, &mut self.writer, &mut self.snapshots);
             self.load_ahead(entries);
-            let (own, subscribers) = (own_request(entry, *id, *boot), self.subscribe());
+            let (own, subscribers) = (own_request(entry, *id, boot.id()), self.subscribe());
             let users = UserChange::begin(self.shared, entry);
             let awaited = self.shared.core.awaited();
             // The node serves after this entry, and its memory limits depend on the replayed data.
@@ -524,9 +512,9 @@ impl<'a> Applier<'a> {
             // After each entry: a node that starts gets much of its log at once.
             if let Some(garbage) = self.writer.take_garbage() {
                 let hold = garbage.is_large().then(|| self.snapshots.begin_freeing());
-                let _ = self.snapshot_work.send(SnapshotWork::Free(garbage));
+                self.shared.files.submit(SnapshotWork::Free(garbage));
                 if let Some(hold) = hold {
-                    let _ = self.snapshot_work.send(SnapshotWork::Discard(Box::new(hold)));
+                    self.shared.files.submit(SnapshotWork::Discard(Box::new(hold)));
                 }
             }
             // Before the client that has made the changes gets its answer.

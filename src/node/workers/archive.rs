@@ -135,7 +135,7 @@ impl Member<'_> {
         Some(Member {
             shared,
             founding: shared.await_founding()?,
-            reader: shared.log_reader.clone(),
+            reader: shared.files.new_log_reader(),
         })
     }
 
@@ -163,7 +163,7 @@ impl LocalData for Member<'_> {
     }
 
     fn pin(&mut self, index: Index) -> io::Result<Arc<Pinned>> {
-        self.shared.snapshots.pin(self.shared.snapshots.find(index)?)
+        self.shared.files.snapshots().pin(self.shared.files.snapshots().find(index)?)
     }
 
     fn retention_space(&mut self) -> u64 {

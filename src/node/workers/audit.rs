@@ -17,7 +17,8 @@ use crossbeam_channel::{Receiver, RecvTimeoutError, Sender, bounded};
 use nodesync_protocol::AuditLog;
 
 use crate::config::Config;
-use crate::state::shared::{Shared, spawn};
+use crate::state::shared::Shared;
+use crate::state::threads::spawn;
 use crate::threading::stop::Fatal;
 
 /// The time between two batches.

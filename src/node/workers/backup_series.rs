@@ -6,7 +6,6 @@ use std::io::{self, Write};
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use nodesync_base::clock::wall_micros;
@@ -111,7 +110,7 @@ impl<'a> Series<'a> {
     /// Records the addresses if they have changed, or the next start could look like a move. Also
     /// records the confirmation of a move.
     pub fn update_record(&mut self) {
-        let may_inherit = self.may_inherit || self.shared.is_move_confirmed.load(Ordering::Relaxed);
+        let may_inherit = self.may_inherit || self.shared.addresses.is_move_confirmed();
         let mut lines = self.shared.location().addresses;
         lines.extend((may_inherit && self.id != self.founding.id).then(|| INHERITS.into()));
         if lines == self.recorded {
@@ -209,7 +208,7 @@ impl<'a> Series<'a> {
     /// a retention lock, so do the younger ones until the next backup.
     pub fn add(&mut self, name: String) {
         let error = self.remove_oldest(name).err().map(|error| error.to_string());
-        let former = std::mem::replace(&mut self.shared.backups.lock().delete_error, error.clone());
+        let former = self.shared.backups.note_deletion(error.clone());
         if let (None, Some(error)) = (former, error) {
             log::warn!(target: "NodeSync", "Expired backups stay for now: {error}");
         }
@@ -223,7 +222,7 @@ impl<'a> Series<'a> {
             return Err(error);
         }
         if self.files.len() >= self.plan.keep {
-            self.shared.backups.lock().dropped = 0;
+            self.shared.backups.note_complete();
         }
         self.remove_unfinished()?;
         (self.plan.keep..self.files.len()).try_for_each(|_| self.remove_first())
@@ -259,11 +258,11 @@ impl<'a> Series<'a> {
 
     /// Deletes old backups while the node needs their space. The newest one always stays.
     pub fn give_way(&mut self) {
-        let Shared { snapshots, backups, log_limiter, .. } = self.shared;
+        let Shared { files, backups, log_limiter, .. } = self.shared;
         let must_go = |it: &Self| {
             it.is_local
                 && it.files.len() > 1
-                && snapshots.volume.must_give_way(Expendable::OldBackups)
+                && files.snapshots().volume.must_give_way(Expendable::OldBackups)
         };
         // The operator may have moved the newest one away.
         if must_go(self) && self.list().is_err() {
@@ -273,7 +272,7 @@ impl<'a> Series<'a> {
         while must_go(self) {
             match self.remove_first() {
                 Ok(()) => {
-                    backups.lock().dropped += 1;
+                    backups.note_dropped();
                     log_limiter.warn("An old backup is deleted: the disk is short of space");
                 }
                 Err(error) => log_limiter.warn(&format!("Cannot delete an old backup: {error}")),
@@ -288,7 +287,7 @@ impl<'a> Series<'a> {
             self.update_record();
         }
         self.give_way();
-        if self.is_local && !self.shared.snapshots.volume.has_space_for(len) {
+        if self.is_local && !self.shared.files.snapshots().volume.has_space_for(len) {
             let dir = self.plan.dir.display();
             return Err(io::Error::other(format!("{dir}: the node needs the rest of this volume")));
         }
@@ -297,17 +296,20 @@ impl<'a> Series<'a> {
 
     fn publish_move(&self) {
         let is_waiting = self.has_predecessor && !self.may_inherit;
-        self.shared.backups.lock().move_status =
-            if is_waiting { MoveStatus::Unconfirmed } else { MoveStatus::None };
+        let status = if is_waiting { MoveStatus::Unconfirmed } else { MoveStatus::None };
+        self.shared.backups.note_move(status);
     }
 
     fn publish(&self) {
         self.publish_move();
         let local = self.files.iter().rev().filter(|_| self.is_local).map(|file| file.len);
-        self.shared.snapshots.volume.set_held(Expendable::OldBackups, local.clone().skip(1).sum());
-        let mut progress = self.shared.backups.lock();
-        progress.local_bytes = local.sum();
-        progress.last_time = self.files.last().map_or(0, |file| file.modified.0 / 1000);
+        self.shared
+            .files
+            .snapshots()
+            .volume
+            .set_held(Expendable::OldBackups, local.clone().skip(1).sum());
+        let last_time = self.files.last().map_or(0, |file| file.modified.0 / 1000);
+        self.shared.backups.note_files(local.sum(), last_time);
     }
 }
 

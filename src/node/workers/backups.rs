@@ -49,7 +49,7 @@ pub fn run(shared: &Shared, plan: &BackupPlan) {
         if shared.stop.is_set() {
             return;
         }
-        shared.backups.lock().error = done.as_ref().err().map(io::Error::to_string);
+        shared.backups.note_attempt(done.as_ref().err().map(io::Error::to_string));
         let pause = done.unwrap_or_else(|error| {
             log::error!(target: "FAILURE", "No backup: {error}");
             retry_pause = RETRY_INTERVAL.min(2 * retry_pause);

@@ -112,8 +112,8 @@ impl<'a> DefragDriver<'a> {
         // if another thread has freed its last allocation.
         mimalloc::collect(false);
         indexer::collect_pages(self.shared);
-        // Returning the pages to the kernel can take long. This fails only if the node stops.
-        let _ = self.shared.snapshot_work.send(SnapshotWork::Purge);
+        // Returning the pages to the kernel can take long.
+        self.shared.files.submit(SnapshotWork::Purge);
         let mut state = self.shared.defrag.lock();
         state.schedule.end_cycle(self.shared.clock.now(), cycle.work, cycle.occupancy.has_gained());
         let running_time = state.running_time();

@@ -15,7 +15,8 @@ use nodesync_protocol::psync::{self, Link, Login, Position, SILENCE_MAX};
 use nodesync_protocol::{Translator, setting};
 use nodesync_service::{Follower, Need, Request};
 
-use crate::state::shared::{Shared, spawn};
+use crate::state::shared::Shared;
+use crate::state::threads::spawn;
 use crate::threading::waiter::Waiter;
 
 /// The longest wait for a connection, and for each step of its TLS handshake.
@@ -235,7 +236,9 @@ struct Socket<'a> {
 
 impl<'a> Socket<'a> {
     fn connect(shared: &'a Shared, source: &Source) -> io::Result<Socket<'a>> {
-        let mut tls = shared.call_source_by_tls(&source.host)?;
+        let uses_tls = shared.server_info.config.read(setting::TLS_REPLICATION);
+        let mut tls =
+            uses_tls.then(|| shared.credentials.dial_source_tls(&source.host)).transpose()?;
         let stream = dial(&source.address(), CONNECT_TIMEOUT)?;
         stream.set_write_timeout(Some(CONNECT_TIMEOUT))?;
         stream.set_read_timeout(Some(CONNECT_TIMEOUT))?;

@@ -7,7 +7,8 @@ use std::thread::JoinHandle;
 use nodesync_commands::{CatalogChange, Command};
 use nodesync_service::{IndexUpkeep, Request, SearchContext};
 
-use crate::state::shared::{Shared, spawn};
+use crate::state::shared::Shared;
+use crate::state::threads::spawn;
 
 /// The thread, if the node has it. It is joined when this is dropped.
 #[derive(Default)]

@@ -34,10 +34,11 @@ pub fn run(shared: &Shared) {
         store.damage.blocked().is_some_and(|_| store.applied() == 0).into(),
         Ordering::Relaxed,
     );
-    let scrubber = Scrubber::new(shared.config.scrub_every, shared.boot);
+    let scrubber = Scrubber::new(shared.config.scrub_every, shared.boot.id());
     let salvaged = mem::take(&mut *shared.repair.salvaged.lock());
     let piece_bytes = OutgoingSnapshot::CHUNK_BYTES as usize;
-    let mut repair = Repair::new(store, counters, scrubber, salvaged, shared.boot, piece_bytes);
+    let mut repair =
+        Repair::new(store, counters, scrubber, salvaged, shared.boot.id(), piece_bytes);
     let mut host = NodeHost { shared, holds: Vec::new() };
     while !shared.stop.is_set() {
         let pause = if repair.step(&mut host) { Duration::ZERO } else { INTERVAL };
@@ -81,11 +82,11 @@ impl Host<FileDisk> for NodeHost<'_> {
     }
 
     fn snapshots(&self) -> &FileSnapshots {
-        &self.shared.snapshots
+        self.shared.files.snapshots()
     }
 
     fn log(&self) -> &LogScrubber<FileDisk> {
-        &self.shared.log_scrubber
+        self.shared.files.log_scrubber()
     }
 
     fn status(&self) -> RepairStatus {
@@ -127,10 +128,10 @@ impl Host<FileDisk> for NodeHost<'_> {
     }
 
     fn difference_bytes_max(&self) -> u64 {
-        let Shared { store, snapshots, gauge, core, .. } = self.shared;
+        let Shared { store, files, gauge, core, .. } = self.shared;
         // Beyond this, a whole snapshot costs less than the temporary files at both ends.
         let half = store.stats().memory() / 2;
-        if snapshots.tiering().is_some() {
+        if files.snapshots().tiering().is_some() {
             return half;
         }
         let held = self.shared.memory_parts(&core.status()).total();
@@ -145,7 +146,7 @@ impl Host<FileDisk> for NodeHost<'_> {
 
     fn install(&mut self, state: FetchedState<FileDisk>) -> bool {
         let (reply_to, reply) = bounded(1);
-        let _ = self.shared.snapshot_work.send(SnapshotWork::Fetched(Box::new(state), reply_to));
+        self.shared.files.submit(SnapshotWork::Fetched(Box::new(state), reply_to));
         // After a failure, and at the end of that thread, the sender is dropped.
         let is_installed = reply.recv().is_ok();
         self.drain_apply();

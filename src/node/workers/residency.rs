@@ -55,7 +55,8 @@ pub struct ResidencyDriver<'a> {
 
 /// Calls `act` with the node's present input for the policy.
 fn with_input<T>(shared: &Shared, act: impl FnOnce(&PolicyInput<'_>) -> T) -> T {
-    let (pages, counters) = (shared.snapshots.stored_pages(), shared.snapshots.counters());
+    let (pages, counters) =
+        (shared.files.snapshots().stored_pages(), shared.files.snapshots().counters());
     let loaded = || counters.loaded_page_bytes.load(Ordering::Relaxed).max(0).cast_unsigned();
     act(&PolicyInput { pages: &*pages, loaded_page_bytes: &loaded, clock: shared.core.time() })
 }
@@ -141,7 +142,7 @@ impl<'a> ResidencyDriver<'a> {
         let is_urgent = Arc::clone(&hold.awaited);
         self.awaited.push_back(AwaitedSnapshot { stubs, is_urgent, begun: Instant::now() });
         // This fails only if the snapshot thread has ended, and then the node stops.
-        let _ = self.shared.snapshot_work.send(SnapshotWork::Write(snapshot, hold, done));
+        self.shared.files.submit(SnapshotWork::Write(snapshot, hold, done));
     }
 
     /// Takes a snapshot that frees or replaces value files, unless another one will do so.

@@ -138,7 +138,7 @@ impl RunningSnapshots {
                 }
                 // The snapshot thread is the last to keep their older versions.
                 let (freeing, hold) = RunningSnapshot::begin(&self.pool, &self.old_values);
-                let _ = shared.snapshot_work.send(SnapshotWork::Release(hold));
+                shared.files.submit(SnapshotWork::Release(hold));
                 RunningSnapshot { is_garbage: true, ..freeing }.wait(shared);
             }
         }

@@ -66,13 +66,13 @@ fn verify(
     meta: SnapshotMeta,
 ) -> Result<Snapshot, SnapshotError> {
     let Some(snapshot) = outline_unless_it_fits(shared, &part)? else {
-        return shared.snapshots.accept(part, meta, &|| fail_if_stopping(&shared.stop));
+        return shared.files.snapshots().accept(part, meta, &|| fail_if_stopping(&shared.stop));
     };
     // The snapshot is sound in itself. It must also be the one that its chunks were named after.
     if snapshot.meta() != meta {
         return Err(SnapshotError::Corrupt { offset: 0, what: "it is another snapshot" });
     }
-    shared.snapshots.finish(part, meta)?;
+    shared.files.snapshots().finish(part, meta)?;
     Ok(snapshot)
 }
 
@@ -88,7 +88,7 @@ fn outline_unless_it_fits(
     let stats = Snapshot::read_stats(&mut part.read_last(Snapshot::END_LEN)?);
     let stats = stats.filter(|stats| stats.keys > 0).unwrap_or_default();
     // With tiering the values go straight into files. A key keeps a stub, or a short value.
-    let is_tiered = shared.snapshots.tiering().is_some();
+    let is_tiered = shared.files.snapshots().tiering().is_some();
     let kept_bytes = if is_tiered { stats.keys * COLD_LEN_MIN as u64 } else { u64::MAX };
     let arriving = stats.memory() - stats.bytes.saturating_sub(kept_bytes);
     // With less, a restart would free too little to help.
@@ -109,9 +109,9 @@ fn outline_unless_it_fits(
 /// Works until the node ends.
 pub fn run(shared: &Shared, work: &Receiver<SnapshotWork>) {
     flushes::trim(shared);
-    shared.snapshots.volume.hold_space();
+    shared.files.snapshots().volume.hold_space();
     let mut spare_failed = false;
-    let watch = FileWatch::new(&shared.config.dir, shared.boot);
+    let watch = FileWatch::new(&shared.config.dir, shared.boot.id());
     let (mut looked, mut data_bytes) = (Instant::now(), 0);
     // Collections that clients still read.
     let mut held = Garbage::default();
@@ -120,7 +120,7 @@ pub fn run(shared: &Shared, work: &Receiver<SnapshotWork>) {
         match work.recv_timeout(LOOK_INTERVAL) {
             Ok(SnapshotWork::Write(snapshot, under_way, done)) => {
                 write_own(shared, *snapshot, &under_way, done, &mut held);
-                shared.snapshots.volume.hold_space();
+                shared.files.snapshots().volume.hold_space();
                 drop(under_way);
                 // The replaced values are freed, and an idle node would keep their pages.
                 mimalloc::collect(true);
@@ -151,8 +151,8 @@ pub fn run(shared: &Shared, work: &Receiver<SnapshotWork>) {
         if looked.elapsed() >= LOOK_INTERVAL {
             looked = Instant::now();
             flushes::trim(shared);
-            warn_if_not_removed(shared, shared.snapshots.remove_unpinned());
-            shared.snapshots.volume.hold_space();
+            warn_if_not_removed(shared, shared.files.snapshots().remove_unpinned());
+            shared.files.snapshots().volume.hold_space();
             shared.core.check_space();
             data_bytes = look_for_garbage(shared, data_bytes);
             mem::take(&mut held).free(&mut held);
@@ -174,9 +174,9 @@ fn note_sizes(shared: &Shared, watch: &FileWatch) {
 fn look_for_garbage(shared: &Shared, data_bytes_before: u64) -> u64 {
     let data_bytes = shared.store.stats().memory();
     let headroom = shared.core.status().disk_headroom.unwrap_or(0);
-    shared.snapshots.note_drain(data_bytes_before.saturating_sub(data_bytes), headroom);
+    shared.files.snapshots().note_drain(data_bytes_before.saturating_sub(data_bytes), headroom);
     // On an idle node no log would make a snapshot due.
-    if shared.snapshots.wants_snapshot(data_bytes) {
+    if shared.files.snapshots().wants_snapshot(data_bytes) {
         shared.core.send_to_apply(ApplyJob::CollectGarbage);
     }
     data_bytes
@@ -192,12 +192,12 @@ fn write_own(
     let (meta, keys, started) = (snapshot.meta(), snapshot.stats().keys, shared.clock.now());
     let bytes_max = shared.store.memory() + shared.store.tombstone_memory().snapshot_bytes;
     flushes::trim(shared);
-    shared.snapshots.volume.release_space(snapshot.stats().bytes, bytes_max);
-    let written = write(&shared.snapshots, snapshot, hold, &shared.stop);
+    shared.files.snapshots().volume.release_space(snapshot.stats().bytes, bytes_max);
+    let written = write(shared.files.snapshots(), snapshot, hold, &shared.stop);
     shared.store.slots.fold_deltas().free(held);
     // Before the replica orders the next snapshot, which would write the same values again.
     if written.is_ok() {
-        let _ = done.send(shared.snapshots.take_stubs());
+        let _ = done.send(shared.files.snapshots().take_stubs());
     }
     drop(done);
     shared.core.send_to_apply(ApplyJob::Tend);
@@ -220,7 +220,7 @@ fn write_own(
         // Only the compaction of the log is delayed: the replica tries again later.
         Err(error) if is_full(&error) => {
             log::error!(target: "FAILURE", "Disk full: no space for a snapshot");
-            shared.reclaim_space();
+            shared.files.reclaim_space();
             shared.core.step([Input::SnapshotFailed]);
         }
         // An image has met a damaged value. The replica tries again, perhaps after its repair.
@@ -241,7 +241,7 @@ fn arrived(shared: &Shared, from: NodeId, meta: SnapshotMeta, part: SnapshotFile
 
 fn fetched(shared: &Shared, state: FetchedState<FileDisk>, done: &Sender<()>) {
     let (from, _second_state) = (state.from, shared.gauge.old_values.hold());
-    let imported = state.import(&shared.snapshots, &|| fail_if_stopping(&shared.stop));
+    let imported = state.import(shared.files.snapshots(), &|| fail_if_stopping(&shared.stop));
     let is_sound = imported.is_ok();
     install(shared, from, imported);
     if is_sound {
@@ -278,7 +278,7 @@ fn install(shared: &Shared, from: NodeId, verified: Result<Snapshot, SnapshotErr
         // sends it again.
         Err(error) => {
             if matches!(&error, SnapshotError::Io(error) if is_full(error)) {
-                shared.reclaim_space();
+                shared.files.reclaim_space();
             }
             shared.log_limiter.warn(&format!("Snapshot from {from} refused: {error}"));
         }
@@ -289,7 +289,7 @@ fn install(shared: &Shared, from: NodeId, verified: Result<Snapshot, SnapshotErr
 /// snapshot: the replica has no use for a snapshot that arrives when its log is already beyond it.
 fn remove_older(shared: &Shared) {
     if let Some(relied_on) = shared.core.durable_snapshot(&|| flushes::trim(shared)) {
-        warn_if_not_removed(shared, shared.snapshots.remove_older(relied_on));
+        warn_if_not_removed(shared, shared.files.snapshots().remove_older(relied_on));
     }
     flushes::trim(shared);
     shared.core.check_space();
@@ -312,7 +312,7 @@ fn make_spare(shared: &Shared, job: SpareJob<FileDisk>, failed_before: bool) -> 
             true
         }
         // The log orders the spare again.
-        Err(error) if is_full(&error) && shared.reclaim_space() => !failed_before,
+        Err(error) if is_full(&error) && shared.files.reclaim_space() => !failed_before,
         Err(error) if is_full(&error) && !is_urgent => !failed_before,
         Err(error) if is_full(&error) => {
             // Refuse writes now: the rest of the current segment is for those that are already
@@ -391,12 +391,12 @@ mod tests {
             late.apply(&Entry { index, term: 1, payload: Payload::Noop }, false).unwrap();
         }
         let snapshot = late.snapshot();
-        let mut part = shared.snapshots.begin_from(NodeId(2)).unwrap();
+        let mut part = shared.files.snapshots().begin_from(NodeId(2)).unwrap();
         let meta = snapshot.meta();
         snapshot.write(&mut part).unwrap();
         assert!(relied_on < meta && meta.index < shared.core.status().commit);
         arrived(shared, NodeId(2), meta, part);
-        assert!(shared.snapshots.resume(relied_on, Ok).is_ok());
+        assert!(shared.files.snapshots().resume(relied_on, Ok).is_ok());
         node.stop().unwrap();
         start(scratch.path()).stop().unwrap();
     }

@@ -20,7 +20,7 @@ pub fn run(shared: &Arc<Shared>, sooner: &Receiver<()>) {
     let (mut sweeper, waiter) = (Sweeper::default(), Arc::<Waiter>::default());
     // A group that extends a cluster takes the policies of that cluster.
     let configured = shared.config.eviction_policy.clone().filter(|_| !shared.is_outside());
-    let mut evictor = Evictor::new(configured, Rng::new(shared.boot));
+    let mut evictor = Evictor::new(configured, Rng::new(shared.boot.id()));
     let (mut follow, mut index_expiry) = (FollowThread::default(), IndexUpkeepThread::default());
     while !shared.stop.is_set() {
         follow.start_if_needed(shared);

@@ -8,7 +8,7 @@ use crossbeam_channel::{Receiver, RecvTimeoutError, Select};
 use nodesync_base::types::huge_loads;
 use nodesync_protocol::setting;
 use nodesync_raft::replica::{Alarm, Input, Status};
-use nodesync_service::{RoleReminders, exchange_request_tickets};
+use nodesync_service::{RedisReplicas, RoleReminders, exchange_request_tickets};
 
 use super::defrag;
 use crate::clients::strangers::LOGIN_TIMEOUT;
@@ -70,7 +70,7 @@ pub fn run_heartbeat(shared: &Arc<Shared>, mut roster: Roster, stopped: &Receive
             serves_queries = !serves_queries;
             shared.core.step([Input::ServesQueries(serves_queries)]);
         }
-        for address in shared.strangers.close_overdue(Instant::now()) {
+        for address in shared.connections.close_overdue_logins(Instant::now()) {
             let lacks = if shared.needs_login() { "AUTH" } else { "end of its handshake" };
             let seconds = LOGIN_TIMEOUT.as_secs();
             let text = format!("Closed a connection from {address}: no {lacks} within {seconds} s");
@@ -107,7 +107,7 @@ pub fn run_heartbeat(shared: &Arc<Shared>, mut roster: Roster, stopped: &Receive
 
 /// Lets the replicas of Redis get their PING, also those that acknowledge nothing.
 fn wake_replicas(shared: &Shared) {
-    let ids = shared.redis_replicas.lock().clients();
+    let ids = shared.feed.read_replicas(RedisReplicas::clients);
     for client in ids.into_iter().filter_map(|id| shared.clients.get(id)) {
         client.wake();
     }

@@ -41,12 +41,7 @@ const RECLAIM_WAITS_MAX: u32 = 50;
 
 /// Writes until the node ends. Then marks the log's end, so that the next start can tell a torn
 /// tail from damage.
-pub fn run(
-    shared: &Shared,
-    mut log: FileWal,
-    work: &Receiver<WalWork>,
-    snapshot_work: &Sender<SnapshotWork>,
-) {
+pub fn run(shared: &Shared, mut log: FileWal, work: &Receiver<WalWork>) {
     let mut after: Vec<Envelope> = Vec::new();
     let mut barriers: Vec<Sender<()>> = Vec::new();
     let mut was_low = false;
@@ -105,7 +100,7 @@ pub fn run(
         if last_job != 0 {
             shared.core.step([Input::Persisted(last_job)]);
         }
-        was_low = provide_space(shared, &mut log, snapshot_work, checks_space, was_low);
+        was_low = provide_space(shared, &mut log, checks_space, was_low);
         if checks_space {
             record_range(shared, &mut log, &mut recorded_at);
         }
@@ -125,7 +120,6 @@ pub fn run(
 fn provide_space(
     shared: &Shared,
     log: &mut FileWal,
-    snapshot_work: &Sender<SnapshotWork>,
     checks_space: bool,
     mut was_low: bool,
 ) -> bool {
@@ -141,8 +135,9 @@ fn provide_space(
         None if checks_space && log.has_spare() => Some(SnapshotWork::SpareReady),
         None => None,
     };
-    // This fails only if the snapshot thread has ended, and then the node stops.
-    let _ = news.map(|news| snapshot_work.send(news));
+    if let Some(news) = news {
+        shared.files.submit(news);
+    }
     was_low
 }
 
@@ -189,7 +184,7 @@ fn record_range(shared: &Shared, log: &mut FileWal, recorded_at: &mut Instant) {
 fn measure(shared: &Shared, log: &mut FileWal) {
     fit_spares(shared, log);
     // The process may be out of file descriptors. Then the former measurement stays in force.
-    if let Ok(space) = shared.snapshots.volume.measure(&mut || log.space()) {
+    if let Ok(space) = shared.files.snapshots().volume.measure(&mut || log.space()) {
         shared.core.step([shared.measure_store(), Input::DiskMeasured(space)]);
     }
 }
@@ -211,7 +206,7 @@ fn commit(shared: &Shared, log: &mut FileWal) -> Result<(), Fatal> {
     let (mut was_full, mut waits) = (false, 0);
     loop {
         // Those files may go between a failure and the question after it.
-        let had_expendable = shared.snapshots.volume.reclaimable() > 0;
+        let had_expendable = shared.files.snapshots().volume.reclaimable() > 0;
         match log.commit() {
             Ok(()) => break,
             Err(WalError::Full) if trim(log, || true)? => {}
@@ -220,7 +215,8 @@ fn commit(shared: &Shared, log: &mut FileWal) -> Result<(), Fatal> {
             Err(WalError::Full) if shared.stop.is_set() => return Err(full_at_stop()),
             // Writes wait for that space, and none is refused.
             Err(WalError::Full)
-                if (shared.reclaim_space() || had_expendable) && waits < RECLAIM_WAITS_MAX =>
+                if (shared.files.reclaim_space() || had_expendable)
+                    && waits < RECLAIM_WAITS_MAX =>
             {
                 waits += 1;
                 std::thread::sleep(FULL_RETRY);

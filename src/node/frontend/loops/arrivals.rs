@@ -21,7 +21,7 @@ use crate::state::shared::Shared;
 /// Registers a connection of a loop as a stranger.
 fn stranger(shared: &Shared, mailbox: &Arc<LoopMailbox>, key: usize, address: IpAddr) -> Stranger {
     let place = Place::Loop { mailbox: Arc::clone(mailbox), key };
-    shared.strangers.take_in(Instant::now(), address, place)
+    shared.connections.await_login(Instant::now(), address, place)
 }
 
 impl ServingLoop<'_> {
@@ -71,7 +71,8 @@ impl ServingLoop<'_> {
         if is_stranger {
             // Its time for AUTH still counts from its arrival.
             let place = Place::Loop { mailbox: Arc::clone(self.mailbox), key };
-            let stranger = self.shared.strangers.take_in(client.client.since, address.ip(), place);
+            let stranger =
+                self.shared.connections.await_login(client.client.since, address.ip(), place);
             stranger.set_is_client(true);
             conn.stranger = Some(stranger);
         }

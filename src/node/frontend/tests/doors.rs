@@ -62,8 +62,8 @@ fn a_client_of_tls_that_shows_no_password_gets_no_clear_text() {
         let (mut shaken, mut speaking) = (shaken(shared, &config), shaken(shared, &config));
         speaking.write_all(&request(&["PING"])).unwrap();
         assert!(speaking.read(&mut [0; 100]).unwrap() > 0, "a refusal");
-        eventually("all are strangers", || shared.strangers.count() == 4);
-        shared.strangers.close_overdue(Instant::now() + LOGIN_TIMEOUT);
+        eventually("all are strangers", || shared.connections.awaiting_login() == 4);
+        shared.connections.close_overdue_logins(Instant::now() + LOGIN_TIMEOUT);
         assert_eq!(rest(&mut silent), b"");
         assert!(rest(&mut begun).first().is_none_or(|first| *first == ALERT));
         for stream in [&mut shaken, &mut speaking] {
@@ -113,10 +113,10 @@ fn a_handshake_must_end_in_time_also_without_a_password() {
         let shared = &node.shared;
         let mut begun = connect(shared);
         begun.write_all(&[22, 3, 1]).unwrap();
-        eventually("the handshake is watched", || shared.strangers.count() == 1);
+        eventually("the handshake is watched", || shared.connections.awaiting_login() == 1);
         let mut idle = shaken(shared, &config);
-        eventually("who has finished it may rest", || shared.strangers.count() == 1);
-        shared.strangers.close_overdue(Instant::now() + LOGIN_TIMEOUT);
+        eventually("who has finished it may rest", || shared.connections.awaiting_login() == 1);
+        shared.connections.close_overdue_logins(Instant::now() + LOGIN_TIMEOUT);
         rest(&mut begun);
         idle.write_all(&request(&["PING"])).unwrap();
         assert_eq!(idle.read(&mut [0; 100]).unwrap(), 7, "+PONG");
@@ -166,7 +166,8 @@ fn heads_that_never_end_keep_few_threads_and_nobody_out() {
         })
         .collect();
     eventually("the first ones have given way", || {
-        shared.visitors.count() == WAITING_MAX && shared.clients.connections() == WAITING_MAX
+        shared.connections.awaiting_http_request() == WAITING_MAX
+            && shared.clients.connections() == WAITING_MAX
     });
     let mut asks = connect(shared);
     asks.write_all(b"GET /livez HTTP/1.1\r\nHost: h\r\nConnection: close\r\n\r\n").unwrap();

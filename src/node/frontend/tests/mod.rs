@@ -46,7 +46,7 @@ fn start_loops(dir: &Path, timeout: Duration, loops: &str) -> Node {
 }
 
 fn connect(shared: &Shared) -> TcpStream {
-    let stream = TcpStream::connect(("127.0.0.1", shared.port)).unwrap();
+    let stream = TcpStream::connect(("127.0.0.1", shared.addresses.port())).unwrap();
     stream.set_nodelay(true).unwrap();
     stream.set_read_timeout(Some(WAIT_MAX)).unwrap();
     stream.set_write_timeout(Some(WAIT_MAX)).unwrap();

@@ -27,7 +27,7 @@ pub(super) fn fields(out: &mut String, shared: &Shared, archive: &Archive) {
 /// The time since the archive was last known to be complete; before that, since the start.
 pub fn lag(shared: &Shared, progress: &ArchiveProgress) -> Duration {
     match progress.current_until.0 {
-        0 => shared.started.elapsed(),
+        0 => shared.boot.uptime(),
         time => Duration::from_millis(shared.core.time().0.saturating_sub(time)),
     }
 }

@@ -12,7 +12,7 @@ use crate::state::shared::Shared;
 /// Redis's fields about its RDB file. Without a dump file they describe the node's snapshots.
 pub fn saves(shared: &Shared, status: &Status, out: &mut String) {
     let changes = shared.store.counters.changes();
-    let saves = shared.saves.lock();
+    let saves = shared.saves.status();
     let saved_at = match shared.config.dump_file() {
         Some(_) => saves.saved_at,
         None => shared.samples.saved_at.load(Ordering::Relaxed),
@@ -36,15 +36,13 @@ pub fn fields(shared: &Shared, out: &mut String) {
     };
     line(out, "encrypt_to", plain(&shared.encryption().unwrap_or_else(likely).to_string()));
     line(out, "settings_declared", yes_or_no(shared.has_declared()));
-    for (name, text) in shared.settings_fields.lock().iter() {
-        line(out, name, plain(text));
-    }
+    shared.settings.for_each_finding(|name, text| line(out, name, plain(text)));
     // The new names serve as passwords, so no reply has them.
     let renamed: Vec<&str> = shared.server_info.access.renames.original_names().collect();
     if !renamed.is_empty() {
         line(out, "renamed_commands", renamed.join(","));
     }
-    if let Some(refusals) = shared.refusals.field() {
+    if let Some(refusals) = shared.links.describe_refusals() {
         line(out, "refused_links", refusals);
     }
 }

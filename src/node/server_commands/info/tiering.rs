@@ -22,7 +22,7 @@ pub(super) fn section(shared: &Shared, status: &Status, out: &mut String) {
 /// The sizes and the counters, by their names in INFO.
 pub fn figures(shared: &Shared, status: &Status) -> Vec<(&'static str, u64)> {
     let (store, disk, repair) =
-        (&shared.store, shared.snapshots.counters(), &shared.repair.counters);
+        (&shared.store, shared.files.snapshots().counters(), &shared.repair.counters);
     let residency = store.published.residency.counts();
     vec![
         ("tiering_enabled", (store.tiering.mode() != TieringMode::Off).into()),

@@ -88,7 +88,8 @@ impl<'a> Target<'a> {
         stream.set_read_timeout(Some(SLICE.min(*timeout)))?;
         stream.set_write_timeout(Some(SLICE.min(*timeout)))?;
         // Like Redis with `tls-cluster`: a cluster that encrypts its own links sends no clear text.
-        let (tls, unsent, received) = (shared.call_by_tls(host)?, Vec::new(), Vec::new());
+        let (tls, unsent, received) =
+            (shared.credentials.dial_peer_tls(host)?, Vec::new(), Vec::new());
         let mut target =
             Target { shared, client, stream, tls, timeout: *timeout, unsent, received };
         target.until_timeout(|wire| wire.shake())?;
