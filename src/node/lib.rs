@@ -44,6 +44,7 @@
 //! | `replicate-p` | notes of its link | owns the stream to peer p | `peers/sender.rs` |
 //! | `detector` | signs, silence | says which peers are alive | `peers/detector.rs` |
 //! | `heartbeat` | its deadline | raises the alarm, tells the time | `workers/timers.rs` |
+//! | `housekeeping` | each heartbeat | measures, purges, checks | `workers/housekeeping.rs` |
 //! | `election` | its deadline | raises the alarm | `workers/timers.rs` |
 //! | `drain` | its deadline | raises the alarm | `workers/timers.rs` |
 //! | `wal` | jobs | writes, syncs, releases messages | `workers/wal.rs` |
@@ -82,6 +83,7 @@
 //!   poll-i, client-i ──┐                    ┌──▶ wal ──────┐ released messages
 //!   reader-p ──────────┤                    │              ▼
 //!   heartbeat ─────────┼──▶ core (a lock) ──┼──▶ replicate-p ──▶ peer p
+//!   housekeeping ──────┤                    │
 //!   election, drain ───┤                    │
 //!   sweep, pop, script ┤                    │
 //!   groups, follow ────┤                    │

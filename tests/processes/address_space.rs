@@ -137,7 +137,7 @@ fn connections_that_need_a_thread_do_not_use_up_the_addresses() {
         eventually("most of them are closed", SOON, || {
             (client.info("connections").parse::<usize>().unwrap() < FLOOD / 4).then_some(())
         });
-        assert!(threads(node) < 20 + 96.max(megabytes as usize / 4), "{}", threads(node));
+        assert!(threads(node) < 21 + 96.max(megabytes as usize / 4), "{}", threads(node));
         client.set("k", "v");
         drop(open);
         node.wait_until_ready();

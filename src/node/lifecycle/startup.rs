@@ -75,7 +75,7 @@ use crate::threading::pool::Pool;
 use crate::threading::stop::{Fatal, Stop};
 use crate::web::WAITING_MAX;
 use crate::workers::{
-    apply, archive, audit, backups, pop, repair, script, snapshot, sweep, timers, wal,
+    apply, archive, audit, backups, housekeeping, pop, repair, script, snapshot, sweep, timers, wal,
 };
 use crate::{Node, groups};
 
@@ -407,9 +407,10 @@ fn spawn_all(
     }
     let mut roster = Roster::default();
     roster::follow(shared, &mut roster)?;
-    threads.spawn("heartbeat", move |shared| {
-        timers::run_heartbeat(shared, roster, &heartbeat_stop);
-    })?;
+    let (beat, beats) = bounded(0);
+    threads
+        .spawn("heartbeat", move |shared| timers::run_heartbeat(shared, &heartbeat_stop, &beat))?;
+    threads.spawn("housekeeping", move |shared| housekeeping::run(shared, roster, &beats))?;
     for (name, alarm, sooner) in [
         ("election", Alarm::Election, queue_ends.election),
         ("drain", Alarm::Drain, queue_ends.drain),
@@ -421,7 +422,7 @@ fn spawn_all(
     threads.spawn("repair", |shared| repair::run(shared))?;
     threads.spawn("script", script::run)?;
     threads.spawn("groups", move |shared| groups::run(shared, groups_poll))?;
-    spawn_housekeeping(&mut threads, owned.acl_file, owned.empty_directory, last)?;
+    spawn_background(&mut threads, owned.acl_file, owned.empty_directory, last)?;
     let timeout = shared.config.election_timeout;
     let failures = FailureDetector::new(shared.clock.now(), timeout, []);
     threads.spawn("detector", move |shared| detector::run(shared, failures, &sign_queue))?;
@@ -433,7 +434,7 @@ fn spawn_all(
 }
 
 /// Spawns the threads that serve no request. Most nodes need only some of them.
-fn spawn_housekeeping(
+fn spawn_background(
     threads: &mut Spawner<'_>,
     acl_file: Option<AclFile>,
     empty_directory: Option<u64>,

@@ -1,6 +1,6 @@
 //! The roster: keeps links, detector and contacts in line with the peers of the replica. The
-//! heartbeat thread updates it with each heartbeat, so a new member has its links a moment after
-//! the replica has learnt of it.
+//! housekeeping thread updates it after each heartbeat, so a new member has its links a moment
+//! after the replica has learnt of it.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

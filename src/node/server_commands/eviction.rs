@@ -26,7 +26,7 @@ pub struct PolicyWatch {
 }
 
 impl PolicyWatch {
-    /// Looks for news. The heartbeat thread calls it.
+    /// Looks for news. The housekeeping thread calls it.
     pub fn look(&mut self, shared: &Shared) {
         // A node that replays its log passes through old policies.
         if shared.core.awaited().is_some() || shared.is_outside() {

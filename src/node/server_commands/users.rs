@@ -141,7 +141,7 @@ pub struct UserWatch {
 }
 
 impl UserWatch {
-    /// Closes connections whose users have changed. The heartbeat thread calls it.
+    /// Closes connections whose users have changed. The housekeeping thread calls it.
     pub fn look(&mut self, shared: &Shared) {
         let users = shared.store.users();
         let status = shared.core.status();

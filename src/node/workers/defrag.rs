@@ -1,5 +1,5 @@
-//! Active defragmentation. The heartbeat thread begins a cycle when the store's schedule says so,
-//! and the apply thread takes its steps between jobs.
+//! Active defragmentation. The housekeeping thread begins a cycle when the store's schedule says
+//! so, and the apply thread takes its steps between jobs.
 
 use std::time::{Duration, Instant};
 
@@ -24,7 +24,7 @@ const URGENT_TURN_MAX: Duration = Duration::from_millis(25);
 /// The time between two looks at a slot that a snapshot shares, or at a busy index.
 const RETRY_PAUSE: Duration = Duration::from_millis(10);
 
-/// The heartbeat's part: begins a cycle if one is due, or if MEMORY PURGE has asked for one.
+/// Begins a cycle if one is due, or if MEMORY PURGE has asked for one.
 pub fn begin_if_due(shared: &Shared, status: &Status) {
     let heap = shared.heap_use(status);
     let mut state = shared.defrag.lock();
@@ -66,7 +66,8 @@ impl<'a> DefragDriver<'a> {
         DefragDriver { shared, cycle: None }
     }
 
-    /// Takes up the cycle that the heartbeat thread has begun, unless it runs or has ended already.
+    /// Takes up the cycle that the housekeeping thread has begun, unless it runs or has ended
+    /// already.
     pub fn begin(&mut self) {
         if self.cycle.is_none() && self.shared.defrag.lock().running_since.is_some() {
             let now = Instant::now();

@@ -22,6 +22,7 @@
 //! | `pop` | pops for the clients that wait for elements |
 //! | `script` | runs the scripts of this node's clients |
 //! | `timers` | the heartbeat, election and drain alarms |
+//! | `housekeeping` | the small jobs that run after each heartbeat |
 
 pub mod apply;
 pub mod archive;
@@ -32,6 +33,7 @@ pub mod backups;
 mod defrag;
 mod flushes;
 mod follow;
+pub mod housekeeping;
 mod index_expiry;
 pub mod pop;
 pub mod repair;

@@ -26,7 +26,7 @@ impl UploadQueue {
         UploadQueue { limits, stalls_checked_at: now }
     }
 
-    /// Does the work of `node/workers/timers.rs` at a heartbeat. Returns the replica's input.
+    /// Does the work of `node/workers/housekeeping.rs` at a heartbeat. Returns the replica's input.
     pub fn heartbeat(&mut self, now: Now, status: &Status) -> Input {
         self.limits.working_memory.tick();
         let ticket = exchange_request_tickets(status, &self.limits);
