@@ -1,4 +1,8 @@
-//! One connection of a loop: its stage of life, and what its client waits for.
+//! The state of one socket in an event loop (`loops.rs`).
+//!
+//! An event loop never blocks, so it must remember for each socket where to continue: the socket's
+//! [`Stage`] of life, and for a client the event that it [`Awaits`]. A client that is blocked on
+//! keys is *parked* in a smaller form, because thousands may wait for a long time.
 
 use std::io::{self, ErrorKind, Write};
 use std::mem;
@@ -27,46 +31,46 @@ use crate::clients::registry::{Clients, ConnectedClient};
 use crate::clients::strangers::Stranger;
 use crate::state::shared::Shared;
 
-/// From this much waiting output on, no message is added: the client must read first.
+/// From this much unsent output on, no push message is added: the client must read first.
 const PUSHED_BYTES: usize = 64 << 10;
 
-/// If at least this much of a client's input waits here, the client may be blocked in a write. The
-/// system buffers much more before that happens.
+/// If at least this much of a client's input waits in the socket, the client may be blocked in a
+/// write. The system buffers much more before that happens.
 const WAITING_BYTES: usize = 16 << 10;
 
-/// The memory of a parked client beside what its driver points to.
+/// The memory of a parked client, without the heap memory of its protocol state.
 const PARKED_BYTES: usize =
     size_of::<Conn>() + size_of::<ParkedClient>() + size_of::<ConnectedClient>();
 
-/// A connection of a loop.
+/// A socket of an event loop.
 pub struct Conn {
     pub stream: TcpStream,
     pub tls: Option<Tls>,
     pub address: SocketAddr,
     pub counted: Counted,
-    /// There may be bytes to read.
+    /// True if there may be bytes to read.
     pub is_readable: bool,
-    /// The other end has closed its direction or the whole connection. After the last byte is read,
-    /// the connection ends.
+    /// True if the other end has closed its direction or the whole connection. After the last byte
+    /// is read, the connection ends.
     pub has_hung_up: bool,
     pub stage: Stage,
-    /// Set until the connection has authenticated or shown its kind, see `clients/strangers.rs`.
+    /// Set until the connection has authenticated or shown its kind (`clients/strangers.rs`).
     pub stranger: Option<Stranger>,
 }
 
 /// The stages of a connection's life.
 pub enum Stage {
-    /// The first byte has not come yet. It tells a peer from a client. If there is a time, it must
-    /// come by then.
+    /// The first byte, which tells a peer from a client, has not come yet. If there is a deadline,
+    /// the byte must come by then.
     New(Option<Instant>),
     Client(Box<ConnClient>),
-    /// The client is blocked on keys. Call [`Conn::unpark`] before anything happens to it.
+    /// The client is blocked on keys. Call [`Conn::unpark`] before acting on the client.
     Parked(Box<ParkedClient>),
     /// The connection is closing.
     Lingering(Lingering),
 }
 
-/// A client of a loop.
+/// A client that an event loop serves.
 pub struct ConnClient {
     pub client: Arc<ConnectedClient>,
     pub driver: SessionDriver,
@@ -78,11 +82,12 @@ pub struct ConnClient {
     pub lingering: Lingering,
     /// Counts the client as busy from its first command to its last reply.
     pub busy: Option<Counted>,
-    /// The number of its requests whose answers have not come.
+    /// The number of the client's requests to the Raft core that have no answer yet.
     pub requests: usize,
-    /// True if its input has ended while runs were in flight. It gets their replies first.
+    /// True if the input has ended while batches of commands were in flight. The client gets their
+    /// replies first.
     pub has_input_ended: bool,
-    /// True if replies were written while runs were in flight, since it was last idle.
+    /// True if replies were written while batches were in flight, since the client was last idle.
     pub has_early_replies: bool,
 }
 
@@ -113,21 +118,21 @@ pub enum Awaits {
     Bytes,
     /// Bytes from the client, until this time at the latest.
     BytesUntil(Instant),
-    /// Its next turn in the loop, because this turn has taken long.
+    /// The next turn of the loop, because the client has used up its share of this turn.
     Turn,
-    /// The next phase of this turn: its driver runs, or its replies are written.
+    /// The next phase of this turn, in which the client's commands run or its replies are written.
     Phase,
-    /// The answer to its request, and nothing else.
+    /// The answer to the client's request, and nothing else.
     Answer,
-    /// The answer to any of its runs in flight, a message, or more bytes.
+    /// The answer to any batch in flight, a push message, or more bytes.
     Runs,
     /// An event of the node, until this time at the latest.
     Event(Instant),
-    /// An element of a key. `None`: for ever. The wait also ends when the client leaves.
+    /// An element of a key, until this time or for ever. The wait also ends when the client leaves.
     Element(Option<Instant>),
-    /// The end of a delay, because it has sent a wrong password.
+    /// The end of the delay after a wrong password.
     Delay(Instant),
-    /// Space in the socket for its replies, since `since`. Then the connection closes, or the
+    /// Space in the socket for the replies, since `since`. Then the connection closes, or the
     /// client continues.
     Writable { since: Instant, is_closing: bool },
     /// Bytes from the client, or space for its replies, since `since`: the client sends more and
@@ -158,8 +163,8 @@ impl Conn {
         Conn { stream, tls, address, counted, is_readable, has_hung_up, stage, stranger: None }
     }
 
-    /// Records a report of the system about the socket. True if the stream has ended, in one
-    /// direction or both.
+    /// Records a readiness event of the socket. True if the stream has ended, in one direction or
+    /// both.
     pub fn note(&mut self, event: &Event) -> bool {
         let has_ended = event.is_read_closed() || event.is_write_closed() || event.is_error();
         self.has_hung_up |= has_ended;
@@ -167,8 +172,10 @@ impl Conn {
         has_ended
     }
 
-    /// True if a client has left while it was blocked on keys. This asks the socket, because a busy
-    /// loop gets the client's element before the event, and a reply would lose that element.
+    /// True if a client has left while it was blocked on keys.
+    ///
+    /// This asks the socket directly: a busy loop may get the popped element before the hang-up
+    /// event, and a reply to a closed socket would lose that element.
     pub fn has_left_while_blocked(&self) -> bool {
         matches!(&self.stage, Stage::Client(client) if client.driver.is_blocked_on_keys())
             && sockets::has_hung_up(&self.stream)
@@ -179,12 +186,13 @@ impl Conn {
         let Stage::Client(client) = &mut self.stage else { return };
         let (Awaits::Element(until), 0) = (&client.awaits, client.requests) else { return };
         let Some(driver) = client.driver.park() else { return };
-        // It consists of a dozen short blocks, and the allocator rounds each of them up.
+        // A parked client consists of a dozen short blocks, and the allocator rounds each of them
+        // up.
         let bytes = (PARKED_BYTES + driver.own_bytes()) * 9 / 8;
         let (client, until) = (Arc::clone(&client.client), *until);
         let parked =
             ParkedClient { client: Arc::clone(&client), driver, until, held: memory.hold(0) };
-        // This frees the former charge, so the new one comes after it.
+        // Free the client's former memory reservation first, and only then make the new one.
         self.stage = Stage::New(None);
         parked.held.resize(bytes);
         client.set_memory(bytes);
@@ -201,7 +209,8 @@ impl Conn {
         }
     }
 
-    /// Does that for the client with this id. If it has left, its key may belong to another one.
+    /// Unparks the client only if it has this id. If that client has left, its key may belong to
+    /// another client.
     #[inline]
     pub fn unpark_if(&mut self, id: u64, clients: &Clients) {
         if matches!(&self.stage, Stage::Parked(parked) if parked.client.id == id) {
@@ -226,9 +235,9 @@ impl Conn {
         }
     }
 
-    /// True if a client that reads no replies should get its next requests executed. It is blocked
-    /// in a write, because its input here has filled the system's buffers. `bytes_max` is the most
-    /// that the node keeps.
+    /// True if a client that reads no replies should get its next requests executed anyway. Such a
+    /// client is blocked in a write, because its input has filled the system's buffers. `bytes_max`
+    /// is the most unread output that the node keeps.
     pub fn is_stuck(&mut self, now: Instant, bytes_max: usize) -> bool {
         let Stage::Client(client) = &mut self.stage else { return false };
         let Awaits::Writable { since, is_closing: false } = client.awaits else {
@@ -256,10 +265,11 @@ impl Conn {
         }
     }
 
-    /// Gives the connection of a peer or a browser to a thread of the pool, which blocks.
+    /// Gives the connection of a peer or a browser to a thread of the pool, which uses blocking
+    /// I/O.
     ///
     /// # Errors
-    /// If there is no thread for it.
+    /// There is no thread for the connection.
     pub fn hand_to_the_pool(
         self,
         shared: &Arc<Shared>,
@@ -310,8 +320,8 @@ impl ConnClient {
         }
     }
 
-    /// True if the session may continue although the socket takes no more output. `bytes_max` is
-    /// the most that the node keeps.
+    /// True if the connection may go on executing although the socket takes no more output.
+    /// `bytes_max` is the most unread output that the node keeps.
     pub fn buffers_unread(&mut self, bytes_max: usize) -> bool {
         match self.unread {
             Unread::Block => false,
@@ -320,7 +330,8 @@ impl ConnClient {
         }
     }
 
-    /// The most bytes that the loop may read now. With `None` the socket gives back pressure.
+    /// The most bytes that the loop may read. `None` means no read, so that TCP gives back
+    /// pressure.
     pub fn read_len_max(&mut self) -> Option<usize> {
         let may_read = match self.awaits {
             Awaits::Bytes => return self.charge.read_len_max(&mut self.driver),
@@ -336,14 +347,14 @@ impl ConnClient {
         may_read.then_some(usize::MAX)
     }
 
-    /// Adds messages to the output, after the replies, as far as they fit.
+    /// Adds push messages to the output, after the replies, as far as they fit.
     pub fn take_pushes(&mut self) {
         let driver = &mut self.driver;
         self.client.pushes.take(|push| driver.output().len() < PUSHED_BYTES && driver.push(push));
     }
 
-    /// True if messages must be written before the client waits. While a reader thread works for
-    /// it, they may have to follow the reply.
+    /// True if push messages must be written before the client waits. While a reader thread works
+    /// for the client, the messages may have to follow the reply.
     pub fn must_push(&self) -> bool {
         self.client.pushes.are_waiting() && !self.driver.awaits_reader()
     }
@@ -363,7 +374,7 @@ impl ConnClient {
     /// Writes as much of the output as the socket takes.
     ///
     /// # Errors
-    /// The errors of the socket. After one, the connection must be closed.
+    /// An error of the socket. The connection must then be closed.
     pub fn flush(&mut self, wire: &mut Wire<'_, TcpStream>) -> io::Result<Flushed> {
         let output = self.driver.output();
         loop {

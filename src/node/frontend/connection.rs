@@ -1,4 +1,8 @@
-//! The rules for a connection that both front ends share: its thread, the first byte, time-outs.
+//! The handling of a connection that both front ends, event loops and threads, have in common.
+//!
+//! Clients, peers and browsers all use one port, with or without TLS. So [`caller`] peeks at the
+//! first bytes to tell them apart. Peers and browsers then get a thread of the pool. This file also
+//! has the time-outs for slow clients, and the clean-up when a client leaves.
 
 use std::io::{self, ErrorKind, Read, Write};
 use std::net::{SocketAddr, TcpStream};
@@ -31,14 +35,14 @@ pub const WRITE_TIMEOUT: Duration = Duration::from_secs(60);
 pub const STUCK_AFTER: Duration = Duration::from_millis(100);
 
 /// If a client leaves more replies unread than the node keeps, and still sends, it has this long to
-/// take a byte. It may just be slow, so it is not closed earlier.
+/// take a byte. The client may just be slow, so it is not closed earlier.
 pub const UNREAD_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// A connection beyond `--maxclients` must send its first byte within this time.
 pub const FIRST_BYTE_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The most threads that serve HTTP. Few of them may wait for a request. But a thread whose
-/// connection was closed for a newer one takes a moment to end, and a flood can outrun it.
+/// The most threads that serve HTTP. Only few connections may wait for a request. But a thread
+/// whose connection was closed for a newer one takes a moment to end, and a flood can outrun it.
 const WEB_THREADS_MAX: usize = 512;
 
 /// The reply to a client that has presented the certificate of a server.
@@ -53,7 +57,7 @@ impl<F: FnOnce(&Shared, TcpStream, Option<Tls>, SocketAddr) + Send + 'static> Se
 /// Runs `serve` on a thread of the pool. If that thread panics, the node stops.
 ///
 /// # Errors
-/// There is no thread for it.
+/// There is no thread for the connection.
 pub fn by_the_pool(
     shared: &Arc<Shared>,
     connection: NewConnection,
@@ -72,7 +76,7 @@ pub fn by_the_pool(
 /// Runs `serve` on one of the pool's threads for HTTP.
 ///
 /// # Errors
-/// There is no thread for it.
+/// There is no thread for the connection.
 pub fn by_a_web_thread(
     shared: &Arc<Shared>,
     connection: NewConnection,
@@ -107,14 +111,14 @@ pub fn serve_web(shared: &Shared, stream: TcpStream, tls: Option<Tls>, address: 
 /// The reason to refuse a client or a browser for its TLS, or for its lack of TLS.
 fn objection_to_client(shared: &Shared, tls: Option<&Tls>) -> Option<&'static str> {
     let Some(tls) = tls else { return shared.config.tls.only.then_some(TLS_ONLY) };
-    // The handshake lets such a certificate pass, because it may be a peer's. Where clients need no
-    // certificate, it counts as none.
+    // The TLS handshake accepts a server's certificate, because it may be a peer's. Where clients
+    // need no certificate, it counts as no certificate.
     let is_needed = shared.config.tls.asks == TlsRequirement::Yes;
     (is_needed && shared.credentials.is_server_only(tls)).then_some(NO_CLIENT_AUTH)
 }
 
-/// True if the node can send clear text before the client has sent a byte. With a certificate it
-/// cannot, because the client may expect TLS.
+/// True if the node can send clear text before the client has sent a byte. A node with a
+/// certificate cannot, because the client may expect TLS.
 pub fn speaks_first(shared: &Shared) -> bool {
     shared.config.tls.files.certificate.is_none()
 }
@@ -188,8 +192,8 @@ fn note_refusal(shared: &Shared, address: SocketAddr, error: &io::Error) {
     }
 }
 
-/// Finishes the handshake, if the first byte begins TLS. `limit` makes the guard that ends a
-/// handshake after its time. The socket must block.
+/// Performs the TLS handshake, if the first byte begins one. `limit` makes the guard that ends a
+/// handshake that takes too long. The socket must be blocking.
 ///
 /// # Errors
 /// The errors of the socket.
@@ -215,9 +219,11 @@ pub fn shake_hands<L>(
     shaken.inspect_err(|error| note_refusal(shared, address, error))
 }
 
-/// Detects by the first bytes which kind of client has connected. `None` if the other end has
-/// closed, or was refused: then close the connection gently. If the bytes begin TLS, sets `tls`,
-/// and the decrypted bytes decide.
+/// Detects by the first bytes whether a client, a peer or a browser has connected. If the bytes
+/// begin TLS, sets `tls`, and the decrypted bytes decide.
+///
+/// Returns `None` if the other end has closed, or was refused. The caller must then close the
+/// connection with a lingering close.
 ///
 /// # Errors
 /// The errors of the socket, such as `WouldBlock` before the first byte has come.
@@ -231,15 +237,17 @@ where
     for<'b> &'b S: Read + Write,
 {
     // HTTP needs its whole first line, because `GET key` is a command. A first line that comes in
-    // pieces, or is longer than this, counts as a command. If it is HTTP after all, the session
-    // closes the connection.
+    // pieces, or is longer than this buffer, counts as a command. If it is HTTP after all, the
+    // connection is closed when the line is parsed.
     let mut first = [0; 1024];
     let len = look::<S>(shared, socket, tls, address, &mut first)?;
     let caller = match first[0] {
         _ if len == 0 => return Ok(None),
-        // As in Redis, it serves only commands, and needs no TLS: no byte leaves the machine.
+        // As in Redis, the Unix socket serves only commands, and needs no TLS: no byte leaves the
+        // machine.
         _ if address == UNIX_PEER => return Ok(Some(Caller::Client)),
-        // A firewall may open this port to hosts that must reach neither peers nor the page.
+        // The Sentinel port serves only commands too: a firewall may open it to hosts that must
+        // reach neither peers nor the page.
         _ if is_at_sentinel_port(shared, socket.as_fd()) => Caller::Client,
         handshake::MAGIC_BYTE => Caller::Peer,
         _ if shared.config.http == Http::On && is_http(&first[..len]) => Caller::Web,

@@ -1,6 +1,9 @@
-//! A client of a front end outside of this crate, which has its own sockets and its own way to
-//! wait. The benchmark `threads_vs_async` uses it to serve clients from the tasks of an async
-//! runtime. Such a client is not woken for messages of channels, and its memory has no limit.
+//! Lets a front end outside of this crate serve clients, with its own sockets and its own way to
+//! wait.
+//!
+//! The caller feeds bytes into an [`ExternalClient`], steps it, and writes its output. The
+//! benchmark `threads_vs_async` uses this to serve clients from the tasks of an async runtime. Such
+//! a client is not woken for pub/sub messages, and its memory has no limit.
 
 mod batcher;
 mod inbox_client;
@@ -29,7 +32,8 @@ use crate::state::shared::Shared;
 #[derive(Clone)]
 pub struct ExternalFrontEnd {
     shared: Arc<Shared>,
-    /// Without a batcher each client asks the core by itself, as those of `--io threads` do.
+    /// Without a batcher each client submits its requests to the Raft core by itself, as with `--io
+    /// threads`.
     batcher: Option<Arc<BatcherMailbox>>,
 }
 
@@ -43,7 +47,7 @@ impl ExternalFrontEnd {
         self.shared.loops.count()
     }
 
-    /// Lets all later clients share their requests. The task of `waker` must run the batcher.
+    /// Makes all later clients batch their requests. The task of `waker` must run the batcher.
     pub fn batch(&mut self, waker: Waker) -> ExternalBatcher {
         let mailbox = self.batcher.insert(Arc::new(BatcherMailbox::new(waker)));
         ExternalBatcher::new(&self.shared, mailbox)
@@ -60,7 +64,7 @@ impl ExternalFrontEnd {
     }
 }
 
-/// A client without a front end of this node. Dropping it ends the client.
+/// A client that an external front end serves. Dropping it ends the client.
 pub struct ExternalClient {
     shared: Arc<Shared>,
     batcher: Option<Arc<BatcherMailbox>>,
@@ -75,9 +79,9 @@ pub struct ExternalClient {
 /// A request that waits for its answer.
 #[derive(Clone, Copy)]
 enum OpenRequest {
-    /// The core has it, and the client cancels it at this deadline.
+    /// The Raft core has the request, and the client cancels it at this deadline.
     Own(RequestHandle, Now),
-    /// The batcher watches its deadline, or its answer is on its way already.
+    /// An answer is certain: the batcher watches the deadline, or the answer is on its way already.
     Certain,
 }
 
@@ -96,7 +100,7 @@ pub enum ExternalNext {
 }
 
 impl ExternalClient {
-    /// The space for the client's bytes. Ask for it before each read.
+    /// The buffer for the client's next bytes. Ask for it before each read.
     pub fn space(&mut self) -> &mut [u8] {
         self.driver.space()
     }
@@ -110,10 +114,10 @@ impl ExternalClient {
         self.client.traffic.add_input(len);
     }
 
-    /// Writes all output from the session's buffer, which later replies use again.
+    /// Writes all output from the connection's buffer, which later replies reuse.
     ///
     /// # Errors
-    /// Those of the socket. After `WouldBlock`, the next call continues.
+    /// The errors of the socket. After `WouldBlock`, the next call continues.
     pub fn flush(&mut self, socket: &mut impl Write) -> io::Result<()> {
         let output = self.driver.output();
         while !output.is_empty() {

@@ -1,5 +1,8 @@
-//! The listener thread: accepts connections and gives them to a front end. It never reads and never
-//! waits for a client. A connection beyond the limit gets one line and is closed.
+//! The listener thread: accepts connections and gives them to a front end, an event loop or a
+//! thread.
+//!
+//! All connections pass through this thread, so it never reads and never waits for a client. A
+//! connection beyond the limit gets one error line and is closed.
 
 use std::io::{self, ErrorKind, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};
@@ -25,8 +28,8 @@ pub const BACKLOG: i32 = 4096;
 /// After this time without traffic, the system probes whether the other end still exists.
 const KEEPALIVE: Duration = Duration::from_secs(300);
 
-/// Binds and listens, but does not accept yet. It also works while connections of an earlier
-/// process still linger on the address. Unless `is_one_of_several`, `::` includes IPv4.
+/// Binds and listens, but does not accept yet. Works even while connections of an earlier process
+/// still linger on the address. Unless `is_one_of_several`, `::` includes IPv4.
 ///
 /// # Errors
 /// The errors of the system, such as an address in use.
@@ -46,7 +49,7 @@ pub fn unbound() -> io::Result<TcpListener> {
     Socket::new(Domain::IPV4, Type::STREAM, None).map(TcpListener::from)
 }
 
-/// Gives a new connection to its front end.
+/// A function that gives a new connection to its front end.
 pub type Hand = fn(&Arc<Shared>, TcpStream, SocketAddr) -> io::Result<()>;
 
 /// A listening socket.
@@ -94,7 +97,7 @@ fn is_about_one_connection(kind: ErrorKind) -> bool {
 /// Gives a new connection to its front end, or refuses it.
 fn admit(shared: &Arc<Shared>, stream: TcpStream, address: SocketAddr, hand: Hand) {
     let free_places = (shared.places() + RESERVED).saturating_sub(shared.clients.connections());
-    // This may be a peer, and peers must always get in: close a stranger for it.
+    // This may be a peer, and peers must always get in: close an unauthenticated connection for it.
     if free_places <= RESERVED / 2 {
         shared.connections.evict_for_a_peer();
     }
@@ -117,7 +120,7 @@ fn admit(shared: &Arc<Shared>, stream: TcpStream, address: SocketAddr, hand: Han
 /// Gives a new connection to the front end of `--io`.
 ///
 /// # Errors
-/// The system has no thread for it.
+/// There is no thread for the connection.
 pub fn hand_over(shared: &Arc<Shared>, stream: TcpStream, address: SocketAddr) -> io::Result<()> {
     let counted = shared.clients.connect();
     let connection = NewConnection { stream, tls: None, address, counted };
@@ -129,9 +132,10 @@ pub fn hand_over(shared: &Arc<Shared>, stream: TcpStream, address: SocketAddr) -
     }
 }
 
-/// The most connections that get a thread each. A loop serves further ones.
+/// The most connections that get a thread each. An event loop serves the rest.
 fn client_threads_max(shared: &Shared) -> usize {
-    // Its stack and its pages in the allocator keep about 200 KB resident, even while it is idle.
+    // A thread's stack and its pages in the allocator keep about 200 KB resident, even while it is
+    // idle.
     const PROCESS_BYTES_PER_THREAD: u64 = 2 << 20;
     let within_memory = shared.gauge.limit() / PROCESS_BYTES_PER_THREAD;
     shared
@@ -144,7 +148,7 @@ fn client_threads_max(shared: &Shared) -> usize {
 /// Gives a new connection to a thread that speaks HTTP.
 ///
 /// # Errors
-/// The system has no thread for it.
+/// There is no thread for the connection.
 pub fn hand_to_web(shared: &Arc<Shared>, stream: TcpStream, address: SocketAddr) -> io::Result<()> {
     let counted = shared.clients.connect();
     let connection = NewConnection { stream, tls: None, address, counted };

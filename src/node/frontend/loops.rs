@@ -1,20 +1,22 @@
-//! `--io poll`: a few loops, each of which serves many clients through readiness.
+//! `--io poll`: the event loops. A few threads serve thousands of clients, without ever blocking on
+//! one of them.
 //!
-//! A loop sleeps until clients have sent bytes or answers have come. It reads from all clients that
-//! are ready, asks the core once for their requests and those that other loops have gathered
-//! (`service/batching/coalescer.rs`), and writes the replies. It is woken once, however many
-//! answers come.
+//! A loop sleeps until clients have sent bytes or answers have come. Then it takes a *turn*: it
+//! reads from all clients that are ready, submits their requests to the Raft core in one batch, and
+//! writes the replies. The *coalescer* (`service/batching/coalescer.rs`) makes that batch, together
+//! with the requests of the other loops. A loop is woken once, however many answers come.
 //!
-//! A turn goes in phases, for a few dozen clients at a time: read from all, run all drivers, write
-//! to all. The kernel's code for a socket call is long, so a driver that runs between two such
-//! calls finds little of its own code in the processor's caches.
+//! A turn goes in phases, for a few dozen clients at a time: read from all, run the commands of
+//! all, write to all. The kernel's code for a socket call is long, so commands that run between two
+//! such calls find little of their own code in the processor's caches.
 //!
 //! Readiness is edge-triggered: the system reports only changes. So a connection remembers that
 //! there may be more to read, and is registered only once.
 //!
-//! The loop reads on and writes replies while runs of a client are in flight. If the other end
-//! closes meanwhile, the requests that have arrived are still executed and answered, unless the
-//! client has asked for `cancel-on-close` (`service/shell/cancellation.rs`).
+//! A *run* is a batch of one client's consecutive commands that needs one answer of the core. The
+//! loop reads on and writes replies while runs of a client are in flight. If the other end closes
+//! meanwhile, the requests that have arrived are still executed and answered, unless the client has
+//! asked for `cancel-on-close` (`service/shell/cancellation.rs`).
 
 mod arrivals;
 mod closing;
@@ -46,16 +48,17 @@ use crate::state::shared::Shared;
 use crate::threading::mailbox::Mail;
 use crate::threading::stop::Fatal;
 
-/// The token of the waker. No connection has it.
+/// The token of the waker. No connection has this token.
 const WAKER: Token = Token(usize::MAX);
 
 /// The most events that one call takes from the system.
 const EVENTS: usize = 256;
 
-/// From this many ready clients on, eventual reads wait for the next turn, and for its prefetch.
+/// From this many ready clients on, eventual reads wait for the next turn, which prefetches their
+/// keys.
 const CROWD: usize = 8;
 
-/// The most clients of one phase. The first one's reply waits for the drivers of all others.
+/// The most clients of one phase. The first client's reply waits for the commands of all others.
 const PHASE_CLIENTS: usize = 32;
 
 /// In one turn the core is asked at most this often.
@@ -65,7 +68,7 @@ const ASKS_MAX: usize = 4;
 /// copies of requests in the coalescer, but the core refuses those that do not fit.
 const UNASKED_BYTES_MAX: usize = 2 << 20;
 
-/// A loop that does not serve yet.
+/// An event loop that does not serve yet.
 pub struct PollLoop {
     pub(super) poll: Poll,
     pub(super) mailbox: Arc<LoopMailbox>,
@@ -75,7 +78,7 @@ impl PollLoop {
     /// Creates a loop and its mailbox.
     ///
     /// # Errors
-    /// The system has no descriptors for them.
+    /// The system has no free file descriptors.
     pub fn new() -> io::Result<(PollLoop, Arc<LoopMailbox>)> {
         let poll = Poll::new()?;
         let mailbox = Arc::new(LoopMailbox::new(Waker::new(poll.registry(), WAKER)?));
@@ -130,16 +133,16 @@ impl PollLoop {
 /// What a client does once its output is written.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum AfterWrite {
-    /// Its driver continues.
+    /// The connection continues to execute commands.
     GoOn,
-    /// It waits for more bytes.
+    /// The client waits for more bytes.
     Read,
-    /// It waits for its runs in flight.
+    /// The client waits for its runs in flight.
     AwaitRuns,
     Close,
 }
 
-/// A loop that serves.
+/// An event loop that is serving, with its connections and its work lists.
 struct ServingLoop<'a> {
     shared: &'a Arc<Shared>,
     mailbox: &'a Arc<LoopMailbox>,
@@ -149,13 +152,13 @@ struct ServingLoop<'a> {
     number: usize,
     /// Connections that may have bytes to read in the next turn.
     ready: Vec<usize>,
-    /// Empty: the memory of the latest turn's `ready`.
+    /// An empty list, kept to reuse the memory of the latest turn's `ready`.
     served: Vec<usize>,
-    /// Clients that have got bytes or answers, and whose drivers run in the next phase.
+    /// Clients that have got bytes or answers, and whose commands run in the next phase.
     filled: Vec<usize>,
-    /// Clients that wait once their replies are written, in the next phase.
+    /// Clients whose replies are written in the next phase, and what each does afterwards.
     answered: Vec<(usize, AfterWrite)>,
-    /// An upper bound of the long input that drivers have taken since the core was last asked.
+    /// An upper bound of the long input that connections have taken since the core was last asked.
     unasked_bytes: usize,
     gathering: Gathering,
     watched: Watched,
@@ -170,8 +173,8 @@ impl ServingLoop<'_> {
 
     /// The longest time to sleep.
     fn timeout(&self) -> Option<Duration> {
-        // Under one lock: if another loop ended a delay in between, this one would not learn of
-        // the request's deadline.
+        // Read both under one lock: if another loop ended the commit delay in between, this loop
+        // would not learn of the request's deadline.
         let coalescer = self.shared.coalescer.lock();
         let (is_due, deadline) = (coalescer.is_due(self.turn.now), coalescer.deadline(self.number));
         drop(coalescer);
@@ -209,7 +212,7 @@ impl ServingLoop<'_> {
         self.mail.answers = answers; // Reuse the memory for the next mail.
     }
 
-    /// Takes all mail but the coalescer's answers. Most turns have none.
+    /// Handles all mail except the answers to coalesced requests. Most turns have no such mail.
     fn take_news_of_clients(&mut self, registry: &Registry) {
         let evicted = mem::take(&mut self.mail.evicted);
         self.close_evicted(evicted);
@@ -236,7 +239,7 @@ impl ServingLoop<'_> {
         self.mail.told = told;
     }
 
-    /// Frees the buffers that clients have kept because they came to rest before memory was tight.
+    /// Frees the buffers that clients have kept because they became idle before memory was tight.
     fn trim_idle(&mut self) {
         for (_, conn) in &mut self.conns {
             if let Stage::Client(client) = &mut conn.stage
@@ -247,17 +250,17 @@ impl ServingLoop<'_> {
         }
     }
 
-    /// Takes the answer to the request with which a client has left its thread.
+    /// Takes the answer to a request that was in flight when its client moved here from a thread.
     fn take_relayed(&mut self, id: u64, tag: RequestTag, mut answer: Answer) {
         let is_client =
-            |conn: &Conn| matches!(&conn.stage, Stage::Client(it) if it.client.id == id);
+            |conn: &Conn| matches!(&conn.stage, Stage::Client(client) if client.client.id == id);
         if let Some((key, _)) = self.conns.iter().find(|(_, conn)| is_client(conn)) {
             self.complete(key, tag, answer.for_one_client());
             self.run_filled();
         }
     }
 
-    /// There is news for a client: messages, the end of a job, or the event that it waits for.
+    /// Wakes a client for push messages, the result of a job, or the event that it waits for.
     fn tell(&mut self, key: usize, id: u64) {
         let Some(conn) = self.conns.get_mut(key) else { return };
         conn.unpark_if(id, &self.shared.clients);
@@ -270,7 +273,7 @@ impl ServingLoop<'_> {
                 }
                 self.resume_in_phase(key);
             }
-            // The replies of its jobs count as its memory while it does not read.
+            // The results of the client's jobs count as its memory while it does not read.
             Awaits::Writable { .. } => {
                 let (shared, turn) = (self.shared, self.turn);
                 client.driver.take_job_ends(&ClientView { shared, client: &client.client, turn });
@@ -282,7 +285,7 @@ impl ServingLoop<'_> {
         }
     }
 
-    /// Records an event of the system for a connection.
+    /// Records a readiness event for a connection.
     fn note(&mut self, event: &Event) {
         let key = event.token().0;
         // The event belongs to the waker, or to a connection that was removed in this turn.
@@ -296,7 +299,7 @@ impl ServingLoop<'_> {
                 Awaits::BytesOrWritable { .. } if has_ended || event.is_writable() => {
                     self.write_on(key, false);
                 }
-                // Nobody would read the element.
+                // A blocked client has left, so nobody would read its element.
                 Awaits::Element(_) if has_ended => self.remove(key),
                 Awaits::BytesOrWritable { .. } | Awaits::Writable { is_closing: true, .. }
                     if conn.is_readable =>
@@ -345,8 +348,8 @@ impl ServingLoop<'_> {
         if self.due_clients().is_none_or(|clients| self.gathering.goes_on(clients)) {
             return;
         }
-        // Some answers come at once, and their clients may ask for more. The bound gives mail and
-        // new bytes their turn in between.
+        // Some answers come at once, and their clients may ask for more. The bound lets mail and
+        // new bytes be served in between.
         for _ in 0..ASKS_MAX {
             self.ask_core(registry);
             if self.due_clients().is_none() {
@@ -380,7 +383,8 @@ impl ServingLoop<'_> {
         let space = client.driver.space();
         let len_max = len_max.min(space.len());
         match Wire::new(&conn.stream, &mut conn.tls).read_arrived(&mut space[..len_max]) {
-            // The next read, after their replies, finds the end again.
+            // Finish the runs in flight first. The next read, after their replies, finds the end
+            // again.
             Ok((0, _)) if awaits_runs => client.has_input_ended = true,
             Ok((0, _)) if client.driver.end_input() => {
                 conn.is_readable = false;
@@ -415,13 +419,14 @@ impl ServingLoop<'_> {
         }
     }
 
-    /// Runs a client whose input may have made its buffer larger. `is_blocked` is true if it has
-    /// unwritten replies.
+    /// Runs a client whose input may have made its buffer larger. `is_blocked` is true if the
+    /// client has unwritten replies.
     fn run_long_input(&mut self, registry: &Registry, key: usize, is_blocked: bool) {
         let Some(conn) = self.conns.get_mut(key) else { return };
         let Stage::Client(client) = &mut conn.stage else { return };
         self.unasked_bytes += client.driver.input_len();
-        // Charge the buffer now: the client may keep it through a wait for memory or for an answer.
+        // Count the buffer at once: the client may keep it through a wait for memory or for an
+        // answer.
         let is_over = client.charge.update(&mut client.driver, is_blocked);
         let has_evicted = self.shared.clients.relieve_process();
         self.evict_excess(is_over || has_evicted);
@@ -431,17 +436,17 @@ impl ServingLoop<'_> {
         }
     }
 
-    /// Runs the drivers of the clients that have got bytes or answers, and writes their replies.
+    /// Runs the commands of the clients that have got bytes or answers, and writes their replies.
     fn run_filled(&mut self) {
         let mut filled = mem::take(&mut self.filled);
         filled.drain(..).for_each(|key| self.resume_in_phase(key));
         self.filled = filled;
-        // The disk works while the loop writes.
+        // Start the staged disk reads first, so that the disk works while the loop writes.
         self.shared.readers.call();
         self.write_answered();
     }
 
-    /// Runs a client's driver, and writes its output, until the client must wait.
+    /// Runs a client's commands, and writes its output, until the client must wait.
     fn resume(&mut self, key: usize) {
         if let Some(then) = self.run_driver(key) {
             self.write_and_resume(key, then);
@@ -463,7 +468,8 @@ impl ServingLoop<'_> {
         }
     }
 
-    /// Runs a client's driver until its output must be written. `None` if the client waits instead.
+    /// Runs a client's commands until its output must be written. `None` if the client waits
+    /// instead.
     fn run_driver(&mut self, key: usize) -> Option<AfterWrite> {
         let (coalescer, id) = (&self.shared.coalescer, self.client(key));
         loop {
@@ -471,7 +477,8 @@ impl ServingLoop<'_> {
             let Stage::Client(client) = &mut conn.stage else { return None };
             let view = ClientView { shared: self.shared, client: &client.client, turn: self.turn };
             let next = client.driver.next_overlapping(&view, &|| coalescer.lock(), id);
-            // Do this before anything that waits, because a stranger may be closed at any time.
+            // Do this before anything that waits: an unauthenticated connection may be closed at
+            // any time.
             if conn.stranger.is_some() && client.driver.is_authenticated() {
                 conn.stranger = None;
             }
@@ -550,19 +557,19 @@ impl ServingLoop<'_> {
         if conn.is_readable {
             self.ready.push(key);
         }
-        // A connection that is never idle would never be charged.
+        // Update the client's memory here: a connection that is never idle would never be counted.
         if client.driver.has_later_runs() {
             let is_over = client.charge.update(&mut client.driver, true);
             self.evict_excess(is_over);
         }
     }
 
-    /// Lets a client wait for an element.
+    /// Lets a client wait for an element of the keys that it is blocked on.
     fn await_element(&mut self, key: usize, until: Option<Now>) {
         let Some(conn) = self.conns.get_mut(key) else { return };
         let Stage::Client(client) = &mut conn.stage else { return };
         client.publish(self.turn.instant);
-        // A stop does not wait for it.
+        // A stop does not wait for a blocked client.
         client.busy = None;
         let until = until.map(|until| self.shared.clock.instant(until));
         client.awaits = Awaits::Element(until);
@@ -574,17 +581,18 @@ impl ServingLoop<'_> {
         self.evict_excess(self.shared.clients.memory.is_over());
     }
 
-    /// Gives each client its part of an answer, and continues its driver.
+    /// Gives each client its part of an answer, and lets the client continue.
     fn settle(&mut self, answer: SharedAnswer) {
         if matches!(answer.answer(), Answer::MayRead) {
-            self.prefetch(answer.requesters().iter().map(|it| it.client.key));
+            self.prefetch(answer.requesters().iter().map(|requester| requester.client.key));
         }
-        let requesters = answer.split(|it, own| self.complete(it.client.key, it.tag, own));
+        let requesters =
+            answer.split(|requester, own| self.complete(requester.client.key, requester.tag, own));
         self.run_filled();
         self.shared.coalescer.lock().reuse(requesters);
     }
 
-    /// Brings the keys that these clients are about to read into the cache.
+    /// Brings the keys that these clients are about to read into the processor's cache.
     fn prefetch(&self, clients: impl Iterator<Item = usize>) {
         let reads = clients.filter_map(|key| match &self.conns.get(key)?.stage {
             Stage::Client(client) => client.driver.short_reads(),

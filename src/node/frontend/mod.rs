@@ -1,6 +1,7 @@
-//! The front ends: how clients' bytes come in and how replies go out.
+//! The front ends: the code that reads clients' sockets and writes their replies.
 //!
-//! Both front ends drive the same [`SessionDriver`](nodesync_service::SessionDriver). A peer's
+//! There are two, chosen by `--io`: event loops, and a blocking thread for each client. Both drive
+//! the same state machine of a connection, from `nodesync_service`, which does no I/O. A peer's
 //! connection always gets a thread of the pool (`peers/receiver.rs`).
 //!
 //! | file | idea |
@@ -8,7 +9,7 @@
 //! | `listener` | accepts, counts, gives each connection to a front end |
 //! | `unix_socket` | the socket of `--unixsocket`, and its file |
 //! | `connection` | rules for a new connection; the first bytes tell its kind |
-//! | `loops` | `--io poll`: a few loops, each serves many clients through readiness |
+//! | `loops` | `--io poll`: a few event loops, each of which serves many clients |
 //! | `conn` | one connection of a loop, and what it waits for |
 //! | `watched` | the connections of a loop that have a deadline |
 //! | `threads` | `--io threads`: a blocking pool thread for each live client |

@@ -1,13 +1,15 @@
-//! `--io threads`: a pool thread serves one client. It reads, runs the client's driver, and writes
-//! the replies. It waits for the client, then for the answer to its request, and for nothing else.
+//! `--io threads`: one blocking thread of the pool serves one client. It reads, runs the client's
+//! commands, waits for the answer of the Raft core, and writes the replies.
 //!
-//! There are clients that a blocking thread cannot serve, so they move to a loop. A thread that
-//! sleeps in `read` cannot write messages, so a client moves when it begins to listen to channels
-//! (`pushes`). A thread that sleeps in `write` cannot read. So a client also moves when it has
-//! taken no byte of its replies for [`STUCK_AFTER`]: it may want to send a whole pipeline before it
-//! reads. And a client may wait for an element for ever: a thread that sleeps meanwhile would not
-//! see that it has left. Last, a client moves once it sends requests while a run is in flight: a
-//! thread cannot wait for an answer and for bytes at once.
+//! A blocking thread can wait for only one thing. So a client moves to an event loop when it needs
+//! more:
+//!
+//! - It subscribes to channels. A thread that sleeps in `read` cannot write push messages.
+//! - It has taken no byte of its replies for [`STUCK_AFTER`]. It may want to send a whole pipeline
+//!   before it reads, and a thread that sleeps in `write` cannot read.
+//! - It blocks on keys, perhaps for ever. A sleeping thread would not see that it has left.
+//! - It sends more requests while one is in flight. A thread cannot wait for an answer and for
+//!   bytes at once.
 
 use std::io::{self, ErrorKind, Read, Write};
 use std::net::{SocketAddr, TcpStream};
@@ -40,10 +42,12 @@ use crate::state::shared::Shared;
 use crate::threading::waiter::Waiter;
 use crate::web;
 
-/// While a run is in flight, the thread looks for further requests at this interval, …
+/// While a request is in flight, the thread checks the socket for further requests at this
+/// interval.
 const LOOK_INTERVAL: Duration = Duration::from_millis(50);
 
-/// … and after a wait of at least this time. A shorter wait is not worth the system call.
+/// The thread also checks the socket after a wait of at least this time. After a shorter wait, the
+/// check is not worth the system call.
 const LONG_WAIT: Duration = Duration::from_millis(1);
 
 /// Serves a client or a peer until either side ends the connection.
@@ -154,7 +158,7 @@ fn is_readable(socket: &TcpStream) -> bool {
 enum Ended {
     /// The connection is closed.
     Closed,
-    /// The client listens to channels, waits for an element or overlaps its requests.
+    /// The client subscribes to channels, blocks on keys or overlaps its requests.
     NeedsLoop,
 }
 
@@ -165,9 +169,10 @@ struct ClientThread<'a> {
     driver: SessionDriver,
     charge: Charge,
     waiter: Arc<Waiter>,
-    /// The waiter, for answers in which the driver sees refused commands, as it does in a loop.
+    /// The waiter, wrapped so that the connection sees refused commands in its answers, as it does
+    /// in an event loop.
     inbox: Arc<dyn Inbox>,
-    /// The request with which the client moves to a loop, and its deadline.
+    /// The request that is in flight when the client moves to an event loop, and its deadline.
     in_flight: Option<(RequestHandle, Now)>,
     /// Set until the client has authenticated.
     stranger: Option<Stranger>,
@@ -191,7 +196,8 @@ impl ClientThread<'_> {
             // A stop waits for busy clients until their replies are written.
             let busy = self.shared.clients.busy();
             let ended = self.execute(wire)?;
-            // The loop writes the rest: a write that fails here would abandon a request.
+            // With a request in flight, leave the write to the event loop: a failure here would
+            // abandon the request.
             if self.in_flight.is_none() {
                 self.flush(wire)?;
             }
@@ -203,14 +209,16 @@ impl ClientThread<'_> {
             if self.charge.rest(&mut self.driver) {
                 self.shared.clients.evict_excess();
             }
-            // Messages may also wait because another client redirects its own to this one.
+            // Push messages may also wait because another client redirects its invalidations to
+            // this client.
             if self.driver.listens() || self.client.pushes.are_waiting() {
                 return Ok(Ended::NeedsLoop);
             }
         }
     }
 
-    /// Waits until the client may send more. Returns the most bytes to read, unless it is evicted.
+    /// Waits until client memory allows a read. Returns the most bytes to read, or `None` if the
+    /// client is evicted.
     fn await_turn(&mut self) -> Option<usize> {
         loop {
             match self.charge.read_len_max(&mut self.driver) {
@@ -220,14 +228,15 @@ impl ClientThread<'_> {
         }
     }
 
-    /// Moves the client to a loop, with the bytes that it has sent and the session has not parsed.
-    /// A thread that sleeps in `read` cannot write messages to its client.
+    /// Moves the client to an event loop, with the bytes that it has sent and that are not parsed
+    /// yet.
     fn move_to_a_loop(self, socket: &TcpStream, tls: Option<Tls>) {
         let ClientThread {
             shared, client, mut driver, charge, stranger, waiter, in_flight, ..
         } = self;
         let is_stranger = stranger.is_some();
-        // The loop makes its own charge, and registers a stranger again.
+        // The loop makes its own memory reservation, and registers an unauthenticated connection
+        // again.
         let held = shared.clients.memory.hold(driver.own_bytes());
         drop((charge, stranger));
         let stream = socket.try_clone().and_then(|stream| {
@@ -258,7 +267,7 @@ impl ClientThread<'_> {
         }
     }
 
-    /// Executes all commands that have arrived. `None`: the thread reads on.
+    /// Executes all commands that have arrived. Returns `None` if the thread should read on.
     fn execute(&mut self, wire: &mut Wire<'_, TcpStream>) -> io::Result<Option<Ended>> {
         let turn = TurnTime::begin(self.shared);
         let mut view = ClientView { shared: self.shared, client: self.client, turn };
@@ -287,8 +296,8 @@ impl ClientThread<'_> {
                     self.read_for(wire, time)?;
                     view.turn = TurnTime::begin(self.shared);
                 }
-                // True means that the node stops. It does not wait for a client with a wrong
-                // password.
+                // `wait_for` is true if the node stops. A stop does not wait for a client with a
+                // wrong password.
                 Next::Delay(delay) if self.shared.stop.wait_for(delay) => {
                     return Ok(Some(Ended::Closed));
                 }
@@ -331,12 +340,14 @@ impl ClientThread<'_> {
         self.client.traffic.add_input(len);
     }
 
-    /// True if the client may move to a loop for further requests. That would end its turn early.
+    /// True if the client may move to an event loop for further requests. A client with a read turn
+    /// stays: the move would end that turn early.
     fn may_overlap(&self) -> bool {
         self.driver.wants_input() && !self.charge.takes_turn()
     }
 
-    /// Makes a request, and waits for its answer. False if the client overlaps its requests.
+    /// Submits a request, and waits for its answer. Returns false if the client overlaps its
+    /// requests, and so needs an event loop.
     fn ask(&mut self, view: &ClientView<'_>, socket: &TcpStream, request: Request) -> bool {
         let (shared, start) = (self.shared, view.now());
         let deadline = start + shared.config.request_timeout;
@@ -367,7 +378,8 @@ impl ClientThread<'_> {
         !overlaps
     }
 
-    /// Sleeps until the node wakes the client. False if the client sends requests beside its job.
+    /// Sleeps until the node wakes the client. Returns false if the client sends more requests
+    /// meanwhile, and so needs an event loop.
     fn sleep(&mut self, view: &ClientView<'_>, socket: &TcpStream, until: Now) -> bool {
         self.shared.scripts.call();
         let (start, may_overlap) = (view.now(), self.may_overlap());
@@ -381,7 +393,7 @@ impl ClientThread<'_> {
     }
 
     fn flush(&mut self, wire: &mut Wire<'_, TcpStream>) -> io::Result<()> {
-        // The write may wait for the client.
+        // Count the output as client memory first, because the write may wait for the client.
         if !self.driver.output().is_empty() && self.charge.update(&mut self.driver, true) {
             self.shared.clients.evict_excess();
         }

@@ -1,7 +1,7 @@
-//! `--unixsocket`: the socket's file, and its connections.
+//! `--unixsocket`: creates and removes the socket's file, and accepts its connections.
 //!
 //! A front end only reads, writes, peeks and shuts down, which every stream socket can do. So it
-//! gets these connections as `TcpStream`s, and the clients of TCP pay for no second kind.
+//! gets these connections as `TcpStream`s, and TCP clients pay nothing for a second kind of socket.
 
 use std::fs::{self, Permissions};
 use std::io::{self, ErrorKind};
@@ -46,7 +46,8 @@ impl UnixSocket {
         socket.bind(&address)?;
         let inode = fs::symlink_metadata(path)?.ino();
         let bound = UnixSocket { socket, path: path.into(), inode };
-        // No client can connect before `listen`, so none gets in by the permissions of the umask.
+        // No client can connect before `listen`, so none gets in while the umask's permissions
+        // apply.
         if mode != 0 {
             fs::set_permissions(path, Permissions::from_mode(mode))?;
         }
@@ -86,7 +87,7 @@ impl Listener for UnixSocket {
 
 impl Drop for UnixSocket {
     fn drop(&mut self) {
-        // The path may belong to a successor by now.
+        // Compare the inode: the path may belong to a successor of this process.
         if fs::symlink_metadata(&self.path).is_ok_and(|found| found.ino() == self.inode) {
             let _ = fs::remove_file(&self.path);
         }

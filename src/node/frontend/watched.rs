@@ -1,6 +1,8 @@
-//! The connections of a loop that have a deadline, in the order of their next checks. Each has at
-//! most one check, however often its deadline changes: if the deadline has moved back by then, the
-//! connection gets another check. So clients that wait cost nothing until their time is over.
+//! The timers of an event loop: which connections to check for a deadline, and when.
+//!
+//! Deadlines change often, and thousands of clients may wait. So each connection has at most one
+//! scheduled check. If its deadline is later by then, the loop schedules another check. Waiting
+//! clients thus cost nothing until their time is over.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -8,22 +10,22 @@ use std::time::{Duration, Instant};
 /// The interval between two checks of connections that are checked regularly.
 const WATCH_INTERVAL: Duration = Duration::from_millis(100);
 
-/// The connections to check.
+/// The scheduled checks of an event loop's connections, by time.
 pub struct Watched {
     checks: BTreeSet<(Instant, usize)>,
     /// The time of the check, by the connection's key.
     check_at: Vec<Option<Instant>>,
-    /// The next regular check, which all these connections share.
+    /// The time of the next regular check, which all regularly checked connections share.
     regular_at: Instant,
 }
 
 impl Watched {
-    /// No connection has a deadline.
+    /// Creates an empty schedule.
     pub fn new() -> Watched {
         Watched { checks: BTreeSet::new(), check_at: Vec::new(), regular_at: Instant::now() }
     }
 
-    /// Lets `key` be checked at the next regular time, or earlier.
+    /// Schedules a check of `key` at the next regular time, unless an earlier check is scheduled.
     pub fn watch(&mut self, key: usize) {
         let now = Instant::now();
         if self.regular_at <= now {
@@ -32,7 +34,7 @@ impl Watched {
         self.watch_until(key, self.regular_at);
     }
 
-    /// Lets `key` be checked at this time, or earlier.
+    /// Schedules a check of `key` at this time, unless an earlier check is scheduled.
     pub fn watch_until(&mut self, key: usize, at: Instant) {
         if self.check_at.len() <= key {
             self.check_at.resize(key + 1, None);
@@ -50,8 +52,8 @@ impl Watched {
         self.checks.first().map(|(at, _)| *at)
     }
 
-    /// The connections to check at `now`. The caller must watch those again that still have a
-    /// deadline.
+    /// Removes and returns the connections to check at `now`. The caller must schedule those again
+    /// that still have a deadline.
     pub fn take_due(&mut self, now: Instant) -> Vec<usize> {
         let mut due = Vec::new();
         while let Some((_, key)) = self.checks.first().copied().filter(|(at, _)| *at <= now) {

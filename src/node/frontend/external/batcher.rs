@@ -1,5 +1,8 @@
-//! One task that joins the requests of all external clients, by the rules of a loop. To the node's
-//! coalescer it is one more loop, with the same commit delay and the same [`Gathering`].
+//! Batches the requests of all clients of an external front end, such as an async runtime.
+//!
+//! One request to the Raft core for many clients is much cheaper than one each. The node's event
+//! loops share a *coalescer* for that. The batcher is one task that acts as a further loop towards
+//! the coalescer, with the same commit delay and the same [`Gathering`].
 
 use std::mem;
 use std::sync::Arc;
@@ -23,7 +26,7 @@ pub(super) type BatcherMailbox = Mailbox<BatcherMail, Waker>;
 pub(super) struct ClientMail(Vec<(Ticket, Answer)>);
 
 impl ClientMail {
-    /// Takes the answer with this ticket, and drops those to cancelled requests.
+    /// Takes the answer with this ticket, and drops the answers to cancelled requests.
     pub fn take_answer(&mut self, ticket: Ticket) -> Option<Answer> {
         self.0.drain(..).find(|(answered, _)| *answered == ticket).map(|(_, answer)| answer)
     }
@@ -87,12 +90,12 @@ pub enum BatcherNext {
 pub struct ExternalBatcher {
     shared: Arc<Shared>,
     mailbox: Arc<BatcherMailbox>,
-    /// Empty: the memory of the latest mail.
+    /// An empty buffer, kept to reuse the memory of the latest mail.
     mail: BatcherMail,
-    /// Its number in the coalescer.
+    /// The batcher's number as a loop of the coalescer.
     io_loop: usize,
     gathering: Gathering,
-    /// The clients that wait, by their place in the coalescer.
+    /// The clients that wait for an answer, by their key in the coalescer.
     waiting: Slab<(Arc<ClientMailbox>, Ticket)>,
     /// True if the other tasks have run since the unsent requests became due.
     has_yielded: bool,
@@ -124,8 +127,8 @@ impl ExternalBatcher {
                 (coalescer.is_due(now), coalescer.gathered(), coalescer.deadline(self.io_loop))
             };
             if is_due {
-                // The first request wakes this task. A loop would read from all other clients that
-                // are ready before it decides, so their tasks run first.
+                // The first request wakes this task. An event loop would read from all other ready
+                // clients before it submits, so let their tasks run first.
                 let is_first_look = !mem::replace(&mut self.has_yielded, true);
                 if is_first_look || self.gathering.goes_on(clients) {
                     return BatcherNext::Yield;
@@ -142,7 +145,7 @@ impl ExternalBatcher {
         let mut mail = mem::take(&mut self.mail);
         self.mailbox.take(&mut mail);
         for ClientRequest { request, requester, mailbox, ticket } in mail.requests.drain(..) {
-            // A client has one request at a time, so none follows an earlier one at its place.
+            // A client has one request at a time, so each request can get a key of its own.
             let key = self.waiting.insert((mailbox, ticket));
             let client = LoopClient { io_loop: self.io_loop, key };
             self.shared.coalescer.lock().add(Requester { client, ..requester }, request);

@@ -1,6 +1,9 @@
-//! The client of [`Node::external_client`](crate::Node::external_client), as releases up to 0.3.0
-//! have offered it. Its caller receives the answers and watches their deadlines, so it needs no
-//! waker.
+//! The client of [`Node::external_client`](crate::Node::external_client): a connection without a
+//! socket, for a front end outside of this crate.
+//!
+//! The caller feeds in bytes, calls `step`, and takes the output. It also receives the answers of
+//! the Raft core in an inbox and watches their deadlines, so this client needs no waker. This is
+//! the interface that releases up to 0.3.0 have offered.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -45,7 +48,7 @@ impl InboxClient {
         Some(InboxClient { shared: Arc::clone(shared), client, driver, ticket: 0, open: None })
     }
 
-    /// The space for the client's bytes. Ask for it before each read.
+    /// The buffer for the client's next bytes. Ask for it before each read.
     pub fn space(&mut self) -> &mut [u8] {
         self.driver.space()
     }
@@ -79,9 +82,9 @@ impl InboxClient {
                 }
                 Next::Flush => return InboxNext::Flush,
                 Next::Close => return InboxNext::Close,
-                // Its caller cannot yield, so a long run of local reads blocks that thread.
+                // The caller cannot yield, so a long run of local reads blocks its thread.
                 Next::Yield => {}
-                // It has no timer to delay a client after a wrong password either.
+                // The caller has no timer either, to delay a client after a wrong password.
                 Next::Delay(_) | Next::ReadFor(_) => {}
                 Next::Wait(_) | Next::WaitWhileOpen(_) => self.shared.scripts.call(),
                 Next::Ask(request) => {
@@ -105,8 +108,8 @@ impl InboxClient {
         }
     }
 
-    /// Cancels the current request after its deadline. False if its answer is already on its way:
-    /// then wait for that.
+    /// Cancels the current request after its deadline. Returns false if the answer is already on
+    /// its way: then wait for the answer.
     pub fn cancel(&mut self) -> bool {
         let Some(open) = self.open else { return true };
         let answer = self.shared.core.cancel(open);

@@ -1,4 +1,9 @@
-//! New connections of a loop: their registration, and their way to a client or to the pool.
+//! How an event loop takes on a connection: a new one from the listener, or a client that moves
+//! here from a thread.
+//!
+//! The first bytes tell a client from a peer or a browser. The loop keeps a client, and gives the
+//! others to a blocking thread of the pool. Until a connection has authenticated, it is registered
+//! as unauthenticated, and may be closed to free its slot.
 
 use std::io::ErrorKind;
 use std::net::IpAddr;
@@ -18,7 +23,7 @@ use crate::frontend::connection::{Caller, FIRST_BYTE_TIMEOUT, caller, leave};
 use crate::state::admission::{admit, certified_names, is_certified, is_crowded, is_strange};
 use crate::state::shared::Shared;
 
-/// Registers a connection of a loop as a stranger.
+/// Registers a connection of a loop as unauthenticated.
 fn stranger(shared: &Shared, mailbox: &Arc<LoopMailbox>, key: usize, address: IpAddr) -> Stranger {
     let place = Place::Loop { mailbox: Arc::clone(mailbox), key };
     shared.connections.await_login(Instant::now(), address, place)
@@ -46,7 +51,7 @@ impl ServingLoop<'_> {
         }
     }
 
-    /// Adds a client that a thread has served until now.
+    /// Adds a client that moves here from its own thread.
     pub(super) fn adopt(&mut self, registry: &Registry, moved: MovedClient) {
         let MovedClient { connection, id, driver, held, is_stranger, request } = moved;
         let client = self.shared.clients.get(id).expect("only its front end removes a client");
@@ -65,11 +70,11 @@ impl ServingLoop<'_> {
             self.shared.coalescer.lock().adopt(self.client(key), request);
             client.requests = 1;
         }
-        // A stop must wait for the replies that it may still have.
+        // A stop must wait for the replies that the client may still have.
         client.busy = Some(self.shared.clients.busy());
         let conn = self.conns.vacant_entry().insert(Conn::new(stream, tls, address, counted, None));
         if is_stranger {
-            // Its time for AUTH still counts from its arrival.
+            // The time limit for AUTH still counts from the client's arrival.
             let place = Place::Loop { mailbox: Arc::clone(self.mailbox), key };
             let stranger =
                 self.shared.connections.await_login(client.client.since, address.ip(), place);
@@ -77,7 +82,7 @@ impl ServingLoop<'_> {
             conn.stranger = Some(stranger);
         }
         conn.stage = Stage::Client(Box::new(client));
-        // The system does not report bytes that TLS has decrypted already.
+        // Try a read: the system does not report bytes that TLS has decrypted already.
         conn.is_readable = true;
         if conn.has_left_while_blocked() {
             return self.remove(key);

@@ -1,4 +1,9 @@
-//! Closes connections of a loop: gently, for their memory or their place, or at a deadline.
+//! How an event loop closes a connection: after its last reply, to free its memory or its slot, or
+//! at a deadline.
+//!
+//! Closing a socket with unread input resets the connection, and the client loses its last replies.
+//! So where there is time, the loop *lingers*: it ends its own direction, and discards input for a
+//! while.
 
 use std::mem;
 use std::net::Shutdown;
@@ -12,12 +17,14 @@ use crate::clients::strangers::TOO_MANY_CLIENTS;
 use crate::frontend::conn::{Awaits, Conn, Stage};
 use crate::frontend::connection::{leave, speaks_first};
 
-/// The most reads from a stranger before it is closed.
+/// The most reads from an unauthenticated connection before it is closed.
 const EVICTED_READS: usize = 16;
 
 impl ServingLoop<'_> {
-    /// Closes a stranger and tells it why. There is no time to linger, because its place is needed.
-    /// But its input is read: unread bytes would turn the end into a reset, which loses the reason.
+    /// Closes an unauthenticated connection, and sends it the reason.
+    ///
+    /// There is no time to linger, because its slot is needed. But its input is read: unread bytes
+    /// would turn the close into a reset, which loses the reason.
     pub(super) fn evict(&mut self, eviction: &Eviction) {
         let Some(conn) = self.conns.get_mut(eviction.key) else { return };
         if conn.stranger.as_ref().is_some_and(|stranger| stranger.number == eviction.number) {
@@ -28,7 +35,7 @@ impl ServingLoop<'_> {
         }
     }
 
-    /// Tells the other end why it is closed, if it can read clear text.
+    /// Closes a connection. First sends `reason`, unless the other end may be expecting TLS.
     fn dismiss(&mut self, key: usize, reason: &[u8]) {
         let Some(conn) = self.conns.get_mut(key) else { return };
         let is_silent = matches!(conn.stage, Stage::New(_)) && conn.tls.is_none();
@@ -38,8 +45,8 @@ impl ServingLoop<'_> {
         self.remove(key);
     }
 
-    /// Drops the input of a client that is being closed: many clients read replies only after they
-    /// have sent all.
+    /// Discards the input of a client that is being closed: many clients read replies only after
+    /// they have sent their whole request.
     pub(super) fn drop_input(&mut self, key: usize) {
         let Some(conn) = self.conns.get_mut(key) else { return };
         let Stage::Client(client) = &mut conn.stage else { return };
@@ -65,12 +72,12 @@ impl ServingLoop<'_> {
             let Some(conn) = self.conns.get_mut(key) else { continue };
             conn.unpark_if(id, &self.shared.clients);
             let Stage::Client(client) = &mut conn.stage else { continue };
-            // If the client has left, its key may belong to another one.
+            // If the client has left, its key may belong to another client.
             if client.client.id != id {
                 continue;
             }
             if client.requests > 0 && matches!(client.awaits, Awaits::Answer | Awaits::Runs) {
-                // It is closed only in `complete`, but its memory counts as free already.
+                // The client is closed only in `complete`, but its memory counts as free already.
                 client.driver.drop_input();
             } else {
                 self.remove(key);
@@ -86,8 +93,8 @@ impl ServingLoop<'_> {
         }
     }
 
-    /// Closes a connection gently, so that the client can read its last replies. A stranger stays
-    /// registered as one, because its place may be needed meanwhile.
+    /// Begins a lingering close, so that the client can read its last replies. An unauthenticated
+    /// connection stays registered, because its slot may be needed meanwhile.
     pub(super) fn linger(&mut self, key: usize) {
         let Some(conn) = self.conns.get_mut(key) else { return };
         let mut before = mem::replace(&mut conn.stage, Stage::Lingering(Lingering::begin()));

@@ -1,4 +1,5 @@
-//! Writes the replies of a loop's clients.
+//! How an event loop writes its clients' replies, without blocking and without letting one client
+//! take a whole turn.
 //!
 //! While a client does not read its replies, the loop normally reads no more of its requests. But
 //! some clients send a whole pipeline before they read, and both sides would wait for ever. So if
@@ -21,8 +22,8 @@ const TURN_BYTES_MAX: usize = 512 << 10;
 /// A shorter output counts as this long, because each write also costs a system call.
 const FLUSH_BYTES_MIN: usize = 64 << 10;
 
-/// The output of one client in one turn. It counts bytes and not writes: one part of a long reply
-/// has up to a megabyte, and the loop needs milliseconds to encode it.
+/// The output of one client in one turn of the loop. It counts bytes and not writes: one part of a
+/// long reply has up to a megabyte, and the loop needs milliseconds to encode it.
 #[derive(Default)]
 struct TurnOutput {
     bytes: usize,
@@ -55,7 +56,7 @@ impl ServingLoop<'_> {
         }
     }
 
-    /// Writes a client's output. True if its driver can continue at once.
+    /// Writes a client's output. True if the connection can continue at once.
     fn write(&mut self, key: usize, then: AfterWrite, output: &mut TurnOutput) -> bool {
         let Some(conn) = self.conns.get_mut(key) else { return false };
         let Stage::Client(client) = &mut conn.stage else { return false };
@@ -65,7 +66,8 @@ impl ServingLoop<'_> {
         }
         let unread_max = self.shared.clients.memory.unread_max();
         let awaits_runs = then == AfterWrite::AwaitRuns;
-        // Messages that the session refuses even with an empty output wait for a reply.
+        // Push messages that the connection refuses even with an empty output must wait for a
+        // reply.
         let may_push = !awaits_runs || !client.driver.output().is_empty();
         client.has_early_replies |= awaits_runs && may_push;
         output.count_flush(client.driver.output().len());
@@ -96,13 +98,13 @@ impl ServingLoop<'_> {
                 self.evict_excess(is_over);
             }
             Ok(Flushed::All) if is_closing => self.linger(key),
-            // Not all messages have fit into the output.
+            // Not all push messages have fit into the output.
             Ok(Flushed::All) if may_push && client.client.pushes.are_waiting() => return true,
             Ok(Flushed::All) if awaits_runs => self.await_answers(key),
             Ok(Flushed::All) if then == AfterWrite::Read => {
                 client.rest();
-                // Bytes may have come while the client waited for its reply: the system has
-                // reported them then.
+                // Bytes may have come while the client waited for its reply. The system does not
+                // report them again.
                 let is_over = client.charge.rest(&mut client.driver);
                 if conn.is_readable {
                     self.ready.push(key);
@@ -119,8 +121,8 @@ impl ServingLoop<'_> {
         false
     }
 
-    /// Keeps the output of a client that sends and does not read. True if its driver can continue
-    /// at once.
+    /// Keeps the output of a client that sends and does not read. True if the connection can
+    /// continue at once.
     fn keep_unread(&mut self, key: usize, then: AfterWrite, output: &TurnOutput) -> bool {
         let Some(conn) = self.conns.get_mut(key) else { return false };
         let Stage::Client(client) = &mut conn.stage else { return false };

@@ -1,5 +1,5 @@
-//! Coalesced requests whose time is over as their answers come, without sockets. Each of hundreds
-//! of clients knows which answer it may get, and that it may get one only.
+//! Tests that coalesced requests get exactly one answer, even if their time-out races with that
+//! answer. There are no sockets. Each of hundreds of clients knows which answer is right for it.
 
 use std::sync::Arc;
 use std::thread::scope;
@@ -41,14 +41,14 @@ enum OpenRequest {
     Read,
 }
 
-/// A loop without sockets. It coalesces the requests of its clients, sleeps until there are answers
-/// or the time of a request is over, and checks each client's answer.
+/// A fake event loop without sockets. It coalesces the requests of its clients, sleeps until there
+/// are answers or a request times out, and checks each client's answer.
 struct Player<'a> {
     shared: &'a Shared,
     me: usize,
     idle: PollLoop,
     coalescer: &'a Mutex<Coalescer>,
-    /// Its number in the coalescer, which another player shares.
+    /// The player's number in the coalescer, which it shares with another player.
     io_loop: usize,
     open: Vec<Option<OpenRequest>>,
     /// For each client, the latest number that is certainly written.
@@ -183,7 +183,8 @@ fn number(outcome: &Outcome) -> u64 {
 }
 
 /// Lets pairs of players with time-outs of up to `scale` times 10 ms race the node. Returns for
-/// each the number of requests that were served, cancelled, and answered after that.
+/// each player the numbers of requests that were served, cancelled, and answered after their
+/// cancellation.
 fn race(scale: u64) -> Vec<(u64, u64, usize)> {
     in_time("all is settled", move || {
         let micros = [0, 300, 1_000, 2_000, 3_000, 5_000, 10_000];

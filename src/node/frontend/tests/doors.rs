@@ -1,5 +1,5 @@
-//! New connections: each must show its kind in time, their number is limited, and a refused one
-//! gets the reason in its own protocol.
+//! Tests of new connections: each must show its kind in time, their number is limited, and a
+//! refused connection gets the reason in its own protocol.
 
 use std::io::{Read, Write};
 use std::net::{Shutdown, TcpStream};
@@ -35,7 +35,7 @@ fn with_certificate(words: &[&str]) -> (TempDir, Node, Arc<ClientConfig>) {
     (scratch, node, client)
 }
 
-/// A client that has finished its handshake.
+/// Connects a client, and finishes its TLS handshake.
 fn shaken(shared: &Shared, config: &Arc<ClientConfig>) -> TlsStream {
     let tls = ClientConnection::new(Arc::clone(config), "localhost".try_into().unwrap()).unwrap();
     let mut stream = StreamOwned::new(tls, connect(shared));

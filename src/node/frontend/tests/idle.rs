@@ -1,4 +1,4 @@
-//! Idle clients: `timeout` closes them, and CLIENT LIST shows how long they have been idle.
+//! Tests of idle clients: `timeout` closes them, and CLIENT LIST shows their state.
 
 use std::io::{BufReader, Read, Write};
 use std::net::TcpStream;

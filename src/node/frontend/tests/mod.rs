@@ -1,8 +1,9 @@
-//! Hundreds of clients on real sockets at one loop (`coalescer.rs` works without sockets, `idle.rs`
-//! with a few clients). Each reply is known to the byte, so that a reply too many, too few,
-//! misplaced or of another client shows. At the end no client, no connection and no request may be
-//! left. (The integration tests cover malicious clients in a whole cluster, and malformed
-//! requests.)
+//! Tests of an event loop with hundreds of clients on real sockets.
+//!
+//! Each reply is known to the byte, so an extra, missing or misplaced reply fails the test. At the
+//! end no client, no connection and no request may be left. `coalescer.rs` works without sockets,
+//! and `idle.rs` with a few clients. The integration tests cover malicious clients in a whole
+//! cluster, and malformed requests.
 
 mod coalescer;
 mod doors;
@@ -123,13 +124,13 @@ fn expect_end(stream: &mut TcpStream, who: &str) {
     assert_eq!(String::from_utf8_lossy(&more), "", "{who}: more than was asked for");
 }
 
-/// Sends all requests and closes its half of the connection. It must get all replies, and then the
-/// end.
+/// Sends all requests and closes its half of the connection. The client must get all replies, and
+/// then the end of the stream.
 fn half_close(shared: &Shared, name: &str, rng: &mut Rng) {
     let (asked, right): (Vec<_>, Vec<_>) = script(name, 60, rng).into_iter().unzip();
     let mut stream = connect(shared);
     if rng.below(2) == 0 {
-        // So that the loop has admitted the client before the end comes.
+        // Make sure that the loop has admitted the client before the end comes.
         stream.write_all(&request(&["PING"])).unwrap();
         expect(&mut stream, b"+PONG\r\n", name);
     }
@@ -164,7 +165,7 @@ fn vanish(shared: &Shared, name: &str, rng: &mut Rng) {
         }
         let _ = stream.write_all(&asked[..rng.below(asked.len() as u64 + 1) as usize]);
         if rng.below(2) == 0 {
-            // So that the loop has read the requests and asked the core.
+            // Give the loop time to read the requests and ask the core.
             std::thread::sleep(Duration::from_micros(rng.below(2_000)));
         }
     }
@@ -279,8 +280,8 @@ fn a_loop_holds_back_clients_that_do_not_read_and_serves_the_others_and_loses_no
     println!("{turns} turns");
     assert!(turns <= bound, "{turns} turns: the loop holds more replies than it may");
 
-    // A hog that has closed its half gets all replies, however late. Of the other hogs one half
-    // reads a little and closes, the other half just closes.
+    // A hog that has closed its direction gets all replies, however late. Of the other hogs one
+    // half reads a little and closes, the other half just closes.
     let right = &bulk(&value).repeat(GETS);
     // All at once: on a busy machine the last one would wait for longer than `WRITE_TIMEOUT`.
     std::thread::scope(|scope| {
@@ -317,8 +318,9 @@ fn is_overdue(reply: &str) -> bool {
     ["-UNKNOWN ", "-CLUSTERDOWN ", "-TRYAGAIN "].iter().any(|code| reply.starts_with(code))
 }
 
-/// Counts up from `base` until `end`. Each request has one reply, served or cancelled, and the PING
-/// behind it shows where that reply ends. Returns the numbers of served and cancelled requests.
+/// Increments a key from `base` until the time `end`. Each request has one reply, served or
+/// cancelled, and the PING after it shows where that reply ends. Returns the numbers of served and
+/// cancelled requests.
 fn count_on(shared: &Shared, base: u64, end: Instant) -> (u64, u64) {
     let mut stream = std::io::BufReader::new(connect(shared));
     let key = format!("from {base}");
@@ -354,7 +356,7 @@ fn count_on(shared: &Shared, base: u64, end: Instant) -> (u64, u64) {
     (served, overdue)
 }
 
-/// A listener would take a message in front of the reply to SUBSCRIBE for that reply.
+/// A subscriber would mistake a message before the reply to SUBSCRIBE for that reply.
 #[test]
 fn a_message_waits_for_the_reply_that_begins_its_topic() {
     let scratch = tempfile::tempdir().unwrap();
