@@ -27,7 +27,7 @@ use nodesync_commands::table::{
 use nodesync_commands::{Command, Dump, LengthLimits, NodeSettings, Query};
 
 pub use self::restore::SHORT_OF_MEMORY;
-use crate::admission::databases::{RequestContext, qualify_keys};
+use crate::admission::databases::{RequestContext, direct};
 use crate::command::{self, BlockingPop, CommandSpec, Denied, Handler};
 use crate::connection::state::ConnState;
 use crate::framing::Protocol;
@@ -390,7 +390,7 @@ pub fn read_in<'a>(
     };
     let mut parsed = read_within(parse, args, context.limits, context.log);
     if let Ok(ParsedCommand { command, .. }) = &mut parsed
-        && let Err(reply) = qualify_keys(command, spec, args, context, names)
+        && let Err(reply) = direct(command, spec, args, context, names)
     {
         parsed = Err(reply);
     }
