@@ -1,5 +1,9 @@
-//! The streams that carry calls: one to each node that this one calls, made at the first call, and
-//! one from each node that calls this one. None of them ever blocks.
+//! Nodes of different Raft groups talk by *calls*: numbered requests, each with one response. This
+//! file keeps the TCP streams, or *links*, that carry them. A node has one link to each node that
+//! it calls, made at the first call, and one from each node that calls it.
+//!
+//! One thread serves all links, so no link ever blocks. In each *turn* of its event loop the thread
+//! reads a bounded amount from each link, and turns whole frames into [`GroupInput`]s.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::io::{self, ErrorKind, Read, Write};
@@ -23,8 +27,9 @@ use crate::state::shared::Shared;
 /// With this many bytes waiting, a link takes no further call, and reads none either.
 const BACKLOG_BYTES_MAX: usize = 64 << 20;
 
-/// Frames are copied into the output only up to this length. So the links to the members of a
-/// frozen group share their calls, and many responses need no long block, which a full node lacks.
+/// Frames are copied into a link's output only up to this length. So the links to the members of a
+/// frozen group share the bytes of their calls, and many responses need no long block, which a node
+/// with full memory lacks.
 const COPIED_BYTES: usize = 1 << 20;
 
 /// A link is closed if its other end owes a response, or takes no byte, for this long.
@@ -37,9 +42,10 @@ const TURN_BYTES: usize = 1 << 20;
 const BUFFER_BYTES: usize = 64 << 10;
 
 /// The links of a node.
-pub struct Links {
+pub struct GroupLinks {
     registry: Registry,
-    /// No number is used twice, so a late response finds no other caller.
+    /// The open links. No link number is used twice, so a late response cannot reach another
+    /// caller.
     open: BTreeMap<Way, Link>,
     last_way: Way,
     /// The links that this node has dialled.
@@ -47,13 +53,13 @@ pub struct Links {
     /// The addresses that are being dialled, and the calls that wait for them.
     dialling: BTreeMap<String, Vec<(u64, Bytes)>>,
     readable: BTreeSet<Way>,
-    /// The links with new output, or with new space for it.
+    /// The links with new output, or whose socket has new space for output.
     writable: BTreeSet<Way>,
     buffer: Box<[u8]>,
     long_calls: LongCalls,
     /// The revision of the peer secrets at which all open links were valid.
     checked_secrets: Option<u64>,
-    /// What has happened to the links.
+    /// The calls, responses and failures that the thread has yet to process.
     pub inputs: Vec<GroupInput>,
 }
 
@@ -61,13 +67,14 @@ struct Link {
     stream: TcpStream,
     tls: Option<Tls>,
     secret: Secret,
-    /// The address, if this node has dialled it.
+    /// The address of the other end, if this node has dialled the link.
     address: Option<String>,
     input: BytesMut,
     output: BytesMut,
-    /// The rest of the last frame in `output`, …
+    /// The rest of the last frame in `output`.
     uncopied: Bytes,
-    /// … and the frames that follow, with their numbers. There are none while `output` is empty.
+    /// The frames that follow `uncopied`, with their numbers. There are none while `output` is
+    /// empty.
     queued: VecDeque<(u64, Bytes)>,
     queued_bytes: usize,
     /// The number of calls without a response.
@@ -79,12 +86,12 @@ struct Link {
     has_hung_up: bool,
 }
 
-impl Links {
+impl GroupLinks {
     /// No links yet. Their events will come to this registry, under their [`Way`].
-    pub fn new(registry: Registry) -> Links {
+    pub fn new(registry: Registry) -> GroupLinks {
         let (open, dialled, dialling, readable, writable, long_calls, inputs) = Default::default();
         let buffer = vec![0; BUFFER_BYTES].into();
-        Links {
+        GroupLinks {
             registry,
             open,
             last_way: 0,
@@ -99,7 +106,7 @@ impl Links {
         }
     }
 
-    /// Takes the end of a handshake.
+    /// Takes the result of a handshake.
     pub fn take(&mut self, shared: &Shared, news: LinkNews) {
         match news {
             LinkNews::Accepted(linked) => {
@@ -110,16 +117,19 @@ impl Links {
             LinkNews::Dialled(address, linked) => {
                 let calls = self.dialling.remove(&address).unwrap_or_default();
                 match linked.and_then(|linked| self.add(linked, Some(address.clone()))) {
-                    Ok(way) => calls.iter().for_each(|(it, bytes)| self.put_call(way, *it, bytes)),
+                    Ok(way) => {
+                        calls.iter().for_each(|(number, bytes)| self.put_call(way, *number, bytes))
+                    }
                     Err(error) => {
-                        // A node that is down is its own group's to report.
+                        // A node that is down is reported by its own group, so log only refusals.
                         if matches!(
                             error.kind(),
                             ErrorKind::PermissionDenied | ErrorKind::InvalidData
                         ) {
                             shared.log_limiter.warn(&format!("No calls to {address}: {error}"));
                         }
-                        self.inputs.extend(calls.iter().map(|(it, _)| GroupInput::Unsent(*it)));
+                        self.inputs
+                            .extend(calls.iter().map(|(number, _)| GroupInput::Unsent(*number)));
                     }
                 }
             }
@@ -128,7 +138,7 @@ impl Links {
 
     fn add(&mut self, linked: Linked, address: Option<String>) -> io::Result<Way> {
         let Linked { stream, tls, secret } = linked;
-        // Its secret may have been withdrawn since the handshake.
+        // The link's secret may have been withdrawn since the handshake.
         self.checked_secrets = None;
         stream.set_nonblocking(true)?;
         let (mut stream, way) = (TcpStream::from_std(stream), self.last_way + 1);
@@ -159,7 +169,7 @@ impl Links {
         Ok(way)
     }
 
-    /// See [`GroupNode::call`](nodesync_groups::GroupNode::call).
+    /// Sends a call to the node at `address`, and dials that node first if there is no link.
     pub fn call(&mut self, shared: &Arc<Shared>, address: &str, number: u64, bytes: Bytes) {
         if let Some(way) = self.dialled.get(address) {
             return self.put_call(*way, number, &bytes);
@@ -181,7 +191,8 @@ impl Links {
         }
     }
 
-    /// See [`GroupNode::respond`](nodesync_groups::GroupNode::respond).
+    /// Sends the response to a call on the link that has brought the call, if that link is still
+    /// open.
     pub fn respond(&mut self, way: Way, number: u64, bytes: &Bytes) {
         self.long_calls.end(way, number);
         if let Some(link) = self.open.get_mut(&way) {
@@ -190,7 +201,7 @@ impl Links {
         }
     }
 
-    /// Records an event of the system.
+    /// Records a readiness event of a link's socket.
     pub fn note(&mut self, event: &Event) {
         let way = event.token().0 as Way;
         let Some(link) = self.open.get_mut(&way) else { return };
@@ -242,7 +253,7 @@ impl Links {
             let taken = link.take_frames(way, shared.frame_bytes_max(), &mut self.inputs);
             if link.address.is_none()
                 && let Some(FrameHead { number, frame_len }) =
-                    FrameHead::of(&link.input).filter(|it| it.frame_len > TURN_BYTES)
+                    FrameHead::of(&link.input).filter(|head| head.frame_len > TURN_BYTES)
             {
                 self.long_calls.announce(LongCall { way, number, len: frame_len });
             }
@@ -268,15 +279,16 @@ impl Links {
         }
     }
 
-    /// Lets the links go on whose long calls have memory now.
+    /// Resumes reading on the links whose long calls have got their working memory.
     pub fn admit_long_calls(&mut self, shared: &Shared, waker: &Waker) {
         let memory = shared.store.working_memory();
         while let Some(LongCall { way, len, .. }) = self.long_calls.admit(memory, waker) {
             let Some(link) = self.open.get_mut(&way) else { continue };
-            // A buffer that grows by itself would double. The last turn reads beyond the frame.
+            // Allocate exactly, because a buffer that grows by itself would double. The last turn
+            // reads beyond the frame.
             let mut input: Vec<u8> = Vec::new();
             if input.try_reserve_exact(len + TURN_BYTES).is_err() {
-                // Under `ulimit` a long block may find no place. The caller asks another member.
+                // Under `ulimit` a long block may not fit. The caller then asks another member.
                 self.close(shared, way, &ErrorKind::OutOfMemory.into());
                 continue;
             }
@@ -307,6 +319,7 @@ impl Link {
         !self.output.is_empty() || self.tls.is_some()
     }
 
+    /// True while the other end owes a response or the rest of a call, or has output to take.
     fn is_owed(&self) -> bool {
         self.open_calls > 0 || self.awaits_long_call || !self.output.is_empty()
     }
@@ -376,7 +389,7 @@ impl Link {
     ) -> io::Result<()> {
         let invalid = |error| io::Error::new(ErrorKind::InvalidData, error);
         while let Some((number, bytes)) = take_frame(&mut self.input, bytes_max).map_err(invalid)? {
-            // What is left of the buffer would keep all of a long frame's memory.
+            // The rest of the buffer would keep all of a long frame's memory alive.
             if bytes.len() > BUFFER_BYTES {
                 self.input = BytesMut::from(&self.input[..]);
             }
@@ -404,7 +417,8 @@ impl Link {
                 Err(error) if error.kind() == ErrorKind::Interrupted => {}
                 Err(error) => break Err(error),
             }
-            // The system takes short calls even for a node that is gone.
+            // The system accepts short calls even for a node that is gone, so only long output
+            // proves life.
             if is_long {
                 self.heard_at = Instant::now();
             }
@@ -427,7 +441,7 @@ mod tests {
         let (listener, poll) =
             (TcpListener::bind("127.0.0.1:0").unwrap(), mio::Poll::new().unwrap());
         let stream = std::net::TcpStream::connect(listener.local_addr().unwrap()).unwrap();
-        let mut links = Links::new(poll.registry().try_clone().unwrap());
+        let mut links = GroupLinks::new(poll.registry().try_clone().unwrap());
         let linked = |stream| Linked { stream, tls: None, secret: "".into() };
         let caller = links.add(linked(stream), Some("callee".into())).unwrap();
         let callee = links.add(linked(listener.accept().unwrap().0), None).unwrap();

@@ -1,8 +1,10 @@
-//! The thread `groups`: it runs [`Groups`], and owns the links to the nodes of other groups. It
-//! sleeps for ever in a cluster of one group.
+//! In a cluster of several Raft groups, a node forwards commands to the groups that own their keys,
+//! and serves the calls of other groups. The state machine [`Groups`] decides all that without I/O.
+//! This file is the thread `groups`, which drives that state machine, owns its network links, and
+//! implements [`GroupNode`] for it. In a cluster of one group the thread sleeps for ever.
 //!
 //! One thread reads, decides and writes, so a forwarded command passes no further thread on either
-//! side. Only handshakes wait, on threads of the pool.
+//! side. Only handshakes block, and they run on threads of the pool.
 //!
 //! # The path of a forwarded write
 //!
@@ -38,7 +40,7 @@ use nodesync_service::{
 };
 use nodesync_store::{ReaderJob, Resolution, Snapshot, Store};
 
-use self::links::Links;
+use self::links::GroupLinks;
 use crate::search::queries;
 use crate::state::groups_thread::{GroupsMail, GroupsThread};
 use crate::state::pubsub;
@@ -47,13 +49,14 @@ use crate::state::script_thread::JobOwner;
 use crate::state::shared::Shared;
 use crate::threading::stop::Fatal;
 
-/// The token of the waker. No link has it.
+/// The token of the waker. No link has this token.
 const WAKER: Token = Token(0);
 
 /// The most events that one call takes from the system.
 const EVENTS: usize = 64;
 
-/// What the thread waits on, and the way to it.
+/// Creates the poller that the thread waits on, and the handle by which other threads reach the
+/// thread.
 ///
 /// # Errors
 /// The system has no descriptors for them.
@@ -63,7 +66,7 @@ pub fn prepare() -> io::Result<(Poll, Arc<GroupsThread>)> {
     Ok((poll, Arc::new(thread)))
 }
 
-/// Serves until the node ends.
+/// Runs the thread until the node stops.
 pub fn run(shared: &Arc<Shared>, poll: Poll) {
     let piece_bytes = shared.store.working_memory().small_bytes();
     let mut groups = Groups::new(GroupSettings {
@@ -73,7 +76,7 @@ pub fn run(shared: &Arc<Shared>, poll: Poll) {
         piece_bytes,
         streaming: Streaming::for_pieces_of(piece_bytes),
         extends: shared.config.extend.as_ref().map(|at| at.address()),
-        // Older programs report no latency, but distant ones have longer heartbeats.
+        // Older releases report no latency, but distant nodes have longer heartbeat intervals.
         hold_lease: shared.config.heartbeat_interval.max(Duration::from_millis(50)) * 8 / 5,
         ..GroupSettings::new(shared.id, shared.boot.id())
     });
@@ -86,8 +89,11 @@ pub fn run(shared: &Arc<Shared>, poll: Poll) {
 
 fn serve(shared: &Arc<Shared>, mut poll: Poll, groups: &mut Groups) -> io::Result<()> {
     let (thread, mut events) = (&shared.groups, Events::with_capacity(EVENTS));
-    let mut node =
-        Node { shared, links: Links::new(poll.registry().try_clone()?), waker: thread.waker() };
+    let mut node = RealNode {
+        shared,
+        links: GroupLinks::new(poll.registry().try_clone()?),
+        waker: thread.waker(),
+    };
     while !shared.stop.is_set() {
         let mut mail = GroupsMail::default();
         thread.mailbox.take(&mut mail);
@@ -102,7 +108,7 @@ fn serve(shared: &Arc<Shared>, mut poll: Poll, groups: &mut Groups) -> io::Resul
         thread.wants_filled.store(groups.has_watchers(), Ordering::SeqCst);
         thread.wants_changes.store(groups.wants_changes(), Ordering::SeqCst);
         thread.wants_locks.store(groups.watches_locks(), Ordering::SeqCst);
-        // The apply thread may have changed the locks just before it could see that flag.
+        // The apply thread may have changed the locks just before it could see `wants_locks`.
         let has_work = node.links.have_work() || groups.lags(&shared.store);
         if let Some(picture) = groups.take_picture() {
             *thread.picture.lock() = Some(picture);
@@ -133,13 +139,14 @@ pub fn facts(shared: &Shared) -> Facts {
     facts
 }
 
-struct Node<'a> {
+/// The real node behind [`GroupNode`]: it passes each request of [`Groups`] on to its thread.
+struct RealNode<'a> {
     shared: &'a Arc<Shared>,
-    links: Links,
+    links: GroupLinks,
     waker: std::task::Waker,
 }
 
-impl GroupNode for Node<'_> {
+impl GroupNode for RealNode<'_> {
     fn now(&self) -> Now {
         self.shared.clock.now()
     }

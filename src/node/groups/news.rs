@@ -1,5 +1,6 @@
-//! What follows on a node when the log has changed the layout: waiting and caching clients hear of
-//! it, and so do the thread `groups` and the node's own log.
+//! The *layout* says which Raft group owns which slots, and changes through the log. The apply
+//! thread calls this file after it has applied entries. If the layout has changed, this file wakes
+//! the thread `groups` and the blocked clients, and writes the change to the node's log file.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -9,7 +10,7 @@ use nodesync_base::types::groups::{Layout, Ownership, SlotSet};
 
 use crate::state::shared::Shared;
 
-/// The state that the apply thread has reported last.
+/// The layout and the revisions that the apply thread has reported last.
 #[derive(Default)]
 pub struct LayoutNews {
     /// The revisions of layout and metadata, and the term.
@@ -20,7 +21,7 @@ pub struct LayoutNews {
 }
 
 impl LayoutNews {
-    /// Call it after entries up to one of this term were applied.
+    /// Reports any change. Call it after entries were applied; `term` is that of the last entry.
     pub fn look(&mut self, shared: &Shared, term: Term) {
         let revision = shared.store.layout_revision();
         if revision == 0 {
@@ -33,7 +34,7 @@ impl LayoutNews {
         {
             shared.groups.poke();
         }
-        // A new term may mean that this node leads now, and has a move to end.
+        // A new term may mean that this node leads now, and has to finish a move of slots.
         let seen = (revision, shared.store.metadata().gossip_revision(), term);
         if std::mem::replace(&mut self.seen, seen) == seen {
             return;
@@ -56,7 +57,7 @@ impl LayoutNews {
                 layout.own
             );
         }
-        // A node that starts applies old entries.
+        // A starting node replays old entries, whose changes are no news.
         if before.is_none() || shared.core.awaited().is_none() {
             report(before.as_deref(), &layout);
         }
@@ -65,7 +66,9 @@ impl LayoutNews {
 
 fn report(before: Option<&Layout>, layout: &Layout) {
     let (own, groups, slots) = (layout.own, layout.groups.len(), layout.held().len());
-    if layout.ownership != Ownership::Removed && before.is_none_or(|it| it.groups.len() != groups) {
+    if layout.ownership != Ownership::Removed
+        && before.is_none_or(|before| before.groups.len() != groups)
+    {
         log::info!(
             target: "NodeSync",
             routine = true;
@@ -122,7 +125,9 @@ fn report(before: Option<&Layout>, layout: &Layout) {
 }
 
 fn report_removals(before: &Layout, layout: &Layout) {
-    for group in before.remaining().filter(|it| *it != layout.own && layout.is_removed(*it)) {
+    for group in
+        before.remaining().filter(|group| *group != layout.own && layout.is_removed(*group))
+    {
         log::info!(target: "NodeSync", "Group {group} is removed");
     }
     if layout.keeps_metadata() && !before.keeps_metadata() {

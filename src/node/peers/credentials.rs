@@ -1,5 +1,6 @@
-//! The thread `credentials`. It puts changed certificates and peer secrets to use, and withdraws a
-//! former password as the peer secret.
+//! Operators rotate certificates and peer secrets without a restart. The thread `credentials`
+//! watches their files, and puts changes to use. It also withdraws a former password as the peer
+//! secret, once all nodes have the new one.
 //!
 //! Open links hide a change that other nodes would refuse, until some restart much later. So the
 //! thread first tries a handshake with each node of the cluster.
@@ -15,8 +16,8 @@ use super::group_handshake;
 use crate::config::PeerAddress;
 use crate::state::shared::Shared;
 
-/// The time between two looks at the files.
-const LOOK_INTERVAL: Duration = Duration::from_millis(250);
+/// The time between two checks of the files.
+const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 
 /// The time between two rounds that ask the other nodes for the new password.
 const ROUND_INTERVAL: Duration = Duration::from_secs(1);
@@ -28,14 +29,15 @@ pub fn are_watched(shared: &Shared) -> bool {
     has_files || peer_secrets.has_former_password()
 }
 
-/// Runs until the node ends.
+/// Watches the files until the node stops.
 pub fn run(shared: &Shared) {
     let file_stamp = || shared.config.peer_secret_file.as_deref().map(stamp);
     let (mut read_stamp, mut round_at) = (file_stamp(), Instant::now());
-    // The file may have changed since the start has read it. A pipe is empty by now.
+    // The file may have changed since the node's start has read it. Ignore an error: a pipe is
+    // empty by now.
     let _ = shared.credentials.peer_secrets().reread();
     let (mut is_unreadable, mut revision) = (false, 0);
-    while !shared.stop.wait_for(LOOK_INTERVAL) {
+    while !shared.stop.wait_for(CHECK_INTERVAL) {
         let stamp = file_stamp();
         if std::mem::replace(&mut read_stamp, stamp) != stamp || is_unreadable {
             let why = shared.credentials.peer_secrets().reread().err();
@@ -68,21 +70,23 @@ fn report(shared: &Shared, setting: &str, subject: &str, why: Option<String>) {
     }
 }
 
-/// Withdraws the former passwords if all nodes have proved the present one.
+/// Withdraws the former passwords if all nodes have proved the current password.
 fn withdraw_former_password(shared: &Shared) {
     // The log may still add members or groups.
     if shared.core.awaited().is_some() || shared.is_outside() {
         return;
     }
     let mut own = shared.handshake_identity();
-    // The dialer answers by its first secret that the other end knows.
+    // The dialer proves the first of its secrets that the other end knows, so put the current
+    // password first.
     own.secrets.reverse();
     let lacks_it = |node: &PeerAddress| {
         let tls = shared.credentials.dial_peer_tls(node.bare_host());
         let link = tls.and_then(|tls| group_handshake::connect(shared, node, tls, &own));
         !link.is_ok_and(|link| link.secret == own.secrets[0])
     };
-    // Advice to follow this node would open the whole cluster, if its line was lost by mistake.
+    // Do not advise other nodes to follow a node without a password. If its setting was lost by
+    // mistake, that would open the whole cluster.
     let is_open = shared.config.password.is_none();
     let text = OtherNodes(shared).list().into_iter().find(lacks_it).map(|node| {
         let address = node.address();
@@ -106,7 +110,7 @@ impl OtherNodes<'_> {
     fn list(&self) -> Vec<PeerAddress> {
         let OtherNodes(shared) = self;
         let mut all =
-            Vec::from_iter(shared.core.peers().1.iter().flat_map(|it| shared.address_of(*it)));
+            Vec::from_iter(shared.core.peers().1.iter().flat_map(|peer| shared.address_of(*peer)));
         if let Some(layout) = shared.store.layout() {
             let others = layout.groups.iter().filter(|(id, _)| **id != layout.own);
             let members = others.flat_map(|(_, group)| &group.members);
@@ -120,7 +124,7 @@ impl OtherNodes<'_> {
         node: &PeerAddress,
         settings: Option<Arc<ClientConfig>>,
     ) -> io::Result<()> {
-        let tls = settings.map(|it| Tls::dial(it, node.bare_host())).transpose()?;
+        let tls = settings.map(|settings| Tls::dial(settings, node.bare_host())).transpose()?;
         group_handshake::connect(self.0, node, tls, &self.0.handshake_identity()).map(drop)
     }
 }
@@ -129,7 +133,8 @@ impl Peers for OtherNodes<'_> {
     fn own_host(&self) -> Option<String> {
         let OtherNodes(shared) = self;
         let own = shared.address_of(shared.id).or_else(|| shared.addresses.reached_at());
-        let host = own.map_or_else(|| shared.addresses.advertised().0, |it| it.bare_host().into());
+        let host =
+            own.map_or_else(|| shared.addresses.advertised().0, |own| own.bare_host().into());
         (!self.list().is_empty()).then_some(host)
     }
 

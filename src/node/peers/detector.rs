@@ -1,5 +1,7 @@
-//! The detector thread: owns the [`FailureDetector`], and tells the core and the log which peers
-//! are suspected and which have recovered. Signs of life reach it through `links/contacts.rs`.
+//! The replica needs to know which peers are alive. The detector thread owns the
+//! [`FailureDetector`], which suspects a peer after a silence, and tells the replica and the log
+//! which peers are suspected, down or back. Signs of life reach the thread through
+//! `links/contacts.rs`.
 
 use crossbeam_channel::{Receiver, RecvTimeoutError};
 
@@ -12,7 +14,7 @@ use nodesync_raft::replica::detector::{FailureDetector, Liveness};
 use crate::links::contacts::Sign;
 use crate::state::shared::Shared;
 
-/// Runs until the node ends.
+/// Runs the thread until the node stops.
 pub fn run(shared: &Shared, mut detector: FailureDetector, signs: &Receiver<Sign>) {
     loop {
         let sign = match detector.deadline() {
@@ -48,6 +50,7 @@ fn recovered(shared: &Shared, detector: &mut FailureDetector, peer: NodeId) {
     }
 }
 
+/// Reads when each peer was last heard, and suspects the peers that are overdue.
 fn check_table(shared: &Shared, detector: &mut FailureDetector) {
     detector.set_timeout(shared.core.timeouts().election);
     let heard: Vec<(NodeId, Now)> = shared.contacts.all();

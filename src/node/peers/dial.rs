@@ -1,4 +1,6 @@
-//! The connection to a peer and the bytes of its handshake, for the sender and the receiver.
+//! The socket operations that all handshakes between nodes share: connecting quickly after a
+//! network failure, reading a handshake message within a deadline, and refusing a peer with a
+//! reason. `nodesync_raft::wire::handshake` defines the messages.
 
 use std::io::{self, ErrorKind, Read, Write};
 use std::net::{SocketAddr, TcpStream, ToSocketAddrs};
@@ -11,13 +13,14 @@ use nodesync_raft::wire::handshake::{self, HandshakeError};
 use crate::links::contacts::Sign;
 use crate::state::shared::Shared;
 
-/// The longest time for a connection, and for one message of a handshake.
+/// The longest time for connecting, and for one message of a handshake.
 pub const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Connects to another node.
 ///
 /// The system repeats a lost SYN only after a second (RFC 6298 §2.1), so short attempts find a
-/// repaired network sooner. But none of them ends on a long link, so a long one runs beside them.
+/// repaired network sooner. But no short attempt succeeds on a link with a long round trip, so one
+/// long attempt runs beside them.
 pub fn dial(shared: &Shared, address: &str) -> io::Result<TcpStream> {
     let (step, deadline) = (shared.config.election_timeout / 2, Instant::now() + HANDSHAKE_TIMEOUT);
     let mut long_attempts: Vec<TcpStream> = Vec::new();
@@ -42,7 +45,8 @@ fn begin_connecting(address: SocketAddr) -> io::Result<TcpStream> {
     mio::net::TcpStream::connect(address).map(TcpStream::from)
 }
 
-/// Takes an attempt that has connected, and drops those that have failed. Fails with the last one.
+/// Takes an attempt that has connected, and drops the failed attempts. Returns an error once the
+/// last attempt has failed.
 fn take_connected(attempts: &mut Vec<TcpStream>) -> io::Result<Option<TcpStream>> {
     let mut failure = None;
     for stream in std::mem::take(attempts) {

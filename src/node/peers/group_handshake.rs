@@ -1,8 +1,9 @@
-//! Both ends of the handshake with a node of another group. Threads of the pool do it, because it
-//! waits; then the stream goes to the thread `groups`.
+//! Before a node serves calls from another Raft group, both nodes must prove that they know the
+//! cluster's secret. This file has both ends of that handshake. The handshake blocks, so threads of
+//! the pool do it. Then the stream goes to the thread `groups`.
 //!
 //! A node that joins speaks as a client. If its certificate is only valid for a server, it first
-//! proves by this handshake that it is a node; then the stream goes to a loop.
+//! proves by this handshake that it is a node. Then the stream goes to an event loop for clients.
 
 use std::io::{self, ErrorKind, Write};
 use std::net::{SocketAddr, TcpStream};
@@ -23,7 +24,8 @@ use crate::state::groups_thread::{LinkNews, Linked};
 use crate::state::peer_secrets::PeerSecrets;
 use crate::state::shared::Shared;
 
-/// Lets a thread of the pool connect to a node. The result comes as mail.
+/// Lets a thread of the pool connect to a node. The result goes to the mailbox of the thread
+/// `groups`.
 pub fn dial(shared: &Arc<Shared>, address: &str) {
     let (for_the_task, name) = (Arc::clone(shared), address.to_owned());
     let task = move || {
@@ -59,7 +61,7 @@ pub fn connect(
 /// Connects to a member as a client, for a node that is no member yet.
 ///
 /// # Errors
-/// Those of [`Connection::connect`].
+/// The errors of [`Connection::connect`].
 pub fn connect_as_client(
     config: &Config,
     certificates: &Certificates,
@@ -85,7 +87,7 @@ pub fn connect_as_client(
     Connection::over(stream, tls, &options)
 }
 
-/// The dialer's part. Returns the secret that both ends know.
+/// Does the dialer's part of the handshake. Returns the secret that both ends know.
 fn shake_hands(
     wire: &mut Wire<'_, TcpStream>,
     own: &Credentials,
@@ -104,7 +106,8 @@ fn shake_hands(
     Ok(proof.secret)
 }
 
-/// Answers a hello. Returns the secret that the dialer has proved.
+/// Does the acceptor's part of the handshake, after `hello`. Returns the secret that the dialer has
+/// proved.
 ///
 /// # Errors
 /// The errors of the socket, and the reason of a refusal.

@@ -1,8 +1,9 @@
-//! `reader-p`: a pool thread that serves the stream from peer p. It shakes hands, then decodes
-//! frames and steps the core with all messages of one read. It never writes after the handshake.
+//! Each Raft peer sends its messages over its own one-way TCP stream. `reader-p` is the pool thread
+//! that serves the stream from peer p. It does the handshake, then decodes frames, and gives the
+//! replica all messages of one read at once. It never writes after the handshake.
 //!
-//! When the stream ends, it connects to the peer's port at once. If that is refused, the peer's
-//! process is gone, and the election need not wait for the detector's time-out.
+//! When the stream ends, the thread connects to the peer's port at once. If that is refused, the
+//! peer's process is gone, and the election need not wait for the failure detector's time-out.
 
 use std::io::{self, ErrorKind, Read, Write};
 use std::net::{SocketAddr, TcpStream};
@@ -30,11 +31,11 @@ use crate::state::pubsub;
 use crate::state::queues::SnapshotWork;
 use crate::state::shared::Shared;
 
-/// A stream ends after this silence, because its peer has vanished or uses a newer one. It is much
-/// longer than any pause in which a peer prepares a long message.
+/// A stream ends after this silence, because its peer has vanished or uses a newer stream. The time
+/// is much longer than any pause in which a peer prepares a long message.
 const SILENCE_MAX: Duration = Duration::from_secs(10);
 
-/// Within this time, a new member is on the roster.
+/// Within this time, a new member is among the node's known peers.
 const ROSTER_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// After the end of a stream, the time that a connection to the peer's port may take.
@@ -42,7 +43,7 @@ const PROBE_TIMEOUT: Duration = Duration::from_millis(100);
 
 /// Serves a peer's stream until it ends.
 ///
-/// The connection counts as a stranger until its handshake is over.
+/// The connection counts as unauthenticated until its handshake is over.
 pub fn serve(
     shared: &Shared,
     (stream, mut tls): (&TcpStream, Option<Tls>),
@@ -51,11 +52,12 @@ pub fn serve(
 ) {
     let (wire, mut claimed) = (&mut Wire::new(stream, &mut tls), None);
     let (peer, secret) = match accept(shared, wire, &mut claimed) {
-        Ok((Accepted::Member(peer), secret)) => (peer, secret),
-        Ok((Accepted::Caller(purpose), secret)) => {
+        Ok((AcceptedNode::Member(peer), secret)) => (peer, secret),
+        Ok((AcceptedNode::Caller(purpose), secret)) => {
             let linked = stream.try_clone().map(|stream| Linked { stream, tls, secret });
             // Without a descriptor the stream closes, and its caller asks another member.
-            let _ = linked.and_then(|it| group_handshake::hand_over(shared, purpose, it, address));
+            let _ = linked
+                .and_then(|linked| group_handshake::hand_over(shared, purpose, linked, address));
             return;
         }
         Err(error) => return log_refusal(shared, address, claimed, &error),
@@ -92,8 +94,8 @@ impl Drop for ThreadName {
     }
 }
 
-/// Logs why a connection is refused, and the id that it claims. A member with a wrong setting
-/// connects again and again, each time from another port.
+/// Logs why a connection is refused, and the id that it claims. The line omits the port, because a
+/// member with a wrong setting connects again and again, each time from another port.
 fn log_refusal(shared: &Shared, address: SocketAddr, node: Option<NodeId>, error: &io::Error) {
     let cause = error.get_ref().and_then(|cause| cause.downcast_ref::<HandshakeError>());
     // The other causes concern versions and directories, and are no failed logins.
@@ -118,8 +120,8 @@ fn log_refusal(shared: &Shared, address: SocketAddr, node: Option<NodeId>, error
         _ => error.to_string(),
     };
     let line = format!("{end} was turned away: {reason}");
-    // A node listens before it serves, so after a slow start it finds calls that were given up.
-    // A caller that closes before it has read the answer resets the connection.
+    // A node listens before it serves, so after a slow start it finds connections whose callers
+    // have given up. A caller that closes before it has read the answer resets the connection.
     let kinds = [ErrorKind::UnexpectedEof, ErrorKind::ConnectionReset, ErrorKind::BrokenPipe];
     if kinds.contains(&error.kind()) {
         shared.log_limiter.warn_routine(&line);
@@ -129,8 +131,10 @@ fn log_refusal(shared: &Shared, address: SocketAddr, node: Option<NodeId>, error
 }
 
 /// The other end of a handshake that has succeeded.
-enum Accepted {
+enum AcceptedNode {
+    /// A member of this node's group.
     Member(NodeId),
+    /// A node of another group, or a node that joins.
     Caller(Purpose),
 }
 
@@ -140,7 +144,7 @@ fn accept(
     shared: &Shared,
     wire: &mut Wire<'_, TcpStream>,
     node: &mut Option<NodeId>,
-) -> io::Result<(Accepted, Secret)> {
+) -> io::Result<(AcceptedNode, Secret)> {
     wire.socket.set_write_timeout(Some(HANDSHAKE_TIMEOUT))?;
     let hello = read_message(wire, HANDSHAKE_TIMEOUT)?;
     *node = handshake::claimed_node(&hello);
@@ -154,7 +158,7 @@ fn accept(
         return refuse(wire, HandshakeError::Unsuitable(objection.into()));
     }
     if let Some(purpose) = groups::purpose(&hello) {
-        return Ok((Accepted::Caller(purpose), group_handshake::accept(shared, wire, &hello)?));
+        return Ok((AcceptedNode::Caller(purpose), group_handshake::accept(shared, wire, &hello)?));
     }
     let accepted = Acceptor::hello(shared.handshake_identity(), nonce()?, &hello);
     let (acceptor, welcome) = accepted.or_else(|error| refuse(wire, error))?;
@@ -172,13 +176,18 @@ fn accept(
     }
     shared.contacts.advertises(acceptor.peer(), acceptor.advertised().parse().ok());
     wire.socket.set_read_timeout(Some(SILENCE_MAX))?;
-    Ok((Accepted::Member(acceptor.peer()), secret))
+    Ok((AcceptedNode::Member(acceptor.peer()), secret))
 }
 
 /// The reason to refuse a peer because it uses TLS, or does not.
-fn objection_to_tls(demand: TlsRequirement, wire: &Wire<'_, TcpStream>) -> Option<&'static str> {
+fn objection_to_tls(
+    requirement: TlsRequirement,
+    wire: &Wire<'_, TcpStream>,
+) -> Option<&'static str> {
     match &wire.tls {
-        None if demand == TlsRequirement::Yes => Some("peers must use TLS here: see --tls-peers"),
+        None if requirement == TlsRequirement::Yes => {
+            Some("peers must use TLS here: see --tls-peers")
+        }
         Some(tls) if !tls.has_certificate() => Some("a peer must show a certificate by TLS"),
         _ => None,
     }
@@ -215,7 +224,7 @@ fn read_frames(
         // Any byte proves that the peer is alive, even in the middle of a long frame.
         let now = shared.clock.now();
         shared.contacts.heard(now, peer);
-        // The peer has left the cluster. It learns of that when it connects again.
+        // The peer has left the cluster, and learns of that when it connects again.
         if now.since(accepted_at) > ROSTER_TIMEOUT && !shared.contacts.knows(peer) {
             return Err(io::Error::other("it is no member any more"));
         }

@@ -1,6 +1,7 @@
-//! The roster: keeps links, detector and contacts in line with the peers of the replica. The
-//! housekeeping thread updates it after each heartbeat, so a new member has its links a moment
-//! after the replica has learnt of it.
+//! Members join, leave and move while a node runs. This file starts and stops the sender thread of
+//! each peer accordingly, and tells the failure detector which peers to watch. The housekeeping
+//! thread calls [`follow`] after each heartbeat, so a new member has its link a moment after the
+//! replica has learnt of it.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,7 +1,9 @@
-//! `replicate-p`: the thread that owns the link to peer p. It connects, backs off, and does the
-//! part of sending that may block (`links/link.rs`): it waits for a slow peer, and it sends bulk
-//! data. Heartbeats and votes have priority: a snapshot and a long message are sent in small parts,
-//! with all other messages in between.
+//! A slow or dead peer must not block the replica. So each peer p has a thread `replicate-p`, which
+//! owns the outgoing link to p. The thread connects, backs off, and does the part of sending that
+//! may block (`links/link.rs`): it waits for a slow peer, and it sends bulk data.
+//!
+//! Heartbeats and votes have priority: a snapshot and a long message are sent in small parts, with
+//! all other messages in between.
 
 use std::io::{self, ErrorKind, Write};
 use std::net::TcpStream;
@@ -25,7 +27,7 @@ use crate::process::files::{FileLogReader, OutgoingSnapshot};
 use crate::state::pubsub::first_notes;
 use crate::state::shared::Shared;
 
-/// The first wait between attempts to connect. Each wait is twice as long as the one before.
+/// The first wait between attempts to connect. Each further wait is twice as long.
 const BACK_OFF_MIN: Duration = Duration::from_millis(10);
 
 /// The longest wait between attempts to connect.
@@ -47,7 +49,7 @@ const WRITE_TIMEOUT: Duration = Duration::from_secs(5);
 /// The node has stopped.
 struct Stopped;
 
-/// Keeps a link to the peer until the node ends.
+/// Keeps a link to the peer until the node stops.
 pub fn run(shared: &Shared, peer: &PeerAddress, link: &PeerLink, notes: &Receiver<LinkNote>) {
     let (mut back_off, mut lost_at) = (BACK_OFF_MIN, shared.clock.now());
     let mut is_second_try = false;
@@ -113,10 +115,12 @@ pub fn run(shared: &Shared, peer: &PeerAddress, link: &PeerLink, notes: &Receive
     }
 }
 
-/// Another address to try when the peer cannot be reached: its operator may have started it
-/// elsewhere. If the peer talks to this node, it is the address that the peer advertises. (Behind a
-/// proxy, that one is for clients, so it comes second.) Otherwise it is the address on the command
-/// line, because all members may have moved at once.
+/// Another address to try when the peer cannot be reached, because its operator may have started it
+/// elsewhere.
+///
+/// If the peer talks to this node, the result is the address that the peer advertises. Behind a
+/// proxy that address is for clients, so it is tried only second. Otherwise the result is the
+/// address on the command line, because all members may have moved at once.
 fn new_address(shared: &Shared, peer: &PeerAddress, lost_at: Now) -> Option<PeerAddress> {
     if shared.clock.now().since(lost_at) < MOVED_AFTER {
         return None;
@@ -174,12 +178,14 @@ fn connect(shared: &Shared, peer: &PeerAddress, version: u8) -> io::Result<Conne
         Err(HandshakeError::OtherVersion(_)) if version > handshake::OLDEST_VERSION => {
             return connect(shared, peer, version - 1);
         }
-        // The dialer notices another secret first. A silent close would look like a time-out.
+        // The dialer is the first to notice a wrong secret. Tell the peer, because a silent close
+        // would look like a time-out.
         welcome => welcome.or_else(|error| refuse(&mut wire, error))?,
     };
     let objection = shared.core.meet(peer.id, &greeting);
     // Read the peer's verdict even if this node refuses the peer. Then the peer can report this
-    // node as foreign, and each of two old copies learns of it.
+    // node as foreign, and of two nodes with old copies of their data, each learns that its copy is
+    // old.
     wire.write_all(&proof.message)?;
     let sent_at = Instant::now();
     let finished = Dialer::finish(&read_message(&mut wire, timeout)?);
@@ -195,7 +201,7 @@ fn connect(shared: &Shared, peer: &PeerAddress, version: u8) -> io::Result<Conne
     Ok(Connected { stream: connected, tls, secret: proof.secret, round_trip: sent_at.elapsed() })
 }
 
-/// A link with a stream.
+/// A link while it has a connected stream.
 struct ServingLink<'a> {
     shared: &'a Shared,
     peer: NodeId,
@@ -204,9 +210,10 @@ struct ServingLink<'a> {
     secret: Secret,
     /// The time at which the stream was connected.
     since: Now,
-    /// The round trip of its handshake. Heartbeats measure none until the peer has connected too.
+    /// The round trip of the handshake. Heartbeats measure no round trip until the peer has
+    /// connected too.
     round_trip: Duration,
-    /// The address of the stream, if the list of members has another one.
+    /// The address of the stream, if the list of members has a different address.
     moved_to: Option<String>,
 }
 
@@ -228,8 +235,8 @@ impl ServingLink<'_> {
         let mut reader = self.shared.files.new_log_reader();
         let (mut awaits_members, mut move_due_at) = (true, self.since);
         loop {
-            // The change may find no leader, or lose against that for another member. Once it is
-            // made, the roster replaces this link.
+            // Repeat the request: the change may find no leader, or lose against the change for
+            // another member. Once the change is made, the roster replaces this link.
             if let Some(address) = &self.moved_to
                 && self.shared.clock.now() >= move_due_at
             {
@@ -277,10 +284,12 @@ impl ServingLink<'_> {
         if let Some(meta) = output.snapshot_wanted.take() {
             self.open_snapshot(output, meta);
         }
-        // The peer gets the newest snapshot instead.
+        // End a transfer whose file must be deleted. The peer gets the newest snapshot instead.
         if output
             .snapshot
-            .take_if(|(_, it)| self.shared.files.snapshots().must_end_transfer(it.meta()))
+            .take_if(|(_, snapshot)| {
+                self.shared.files.snapshots().must_end_transfer(snapshot.meta())
+            })
             .is_some()
         {
             let peer = self.peer;

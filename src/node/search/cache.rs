@@ -1,5 +1,6 @@
-//! The thread `index-cache`: it saves the indexes, so that the next start need not rebuild them.
-//! `store/indexes/saver.rs` decides when.
+//! Rebuilding search indexes at each start is slow. So the thread `index-cache` saves them to
+//! files, which the next start loads. `store/indexes/saver.rs` decides when to save; this file
+//! gives it the disk and the time.
 
 use std::cell::OnceCell;
 use std::sync::Arc;
@@ -11,10 +12,10 @@ use nodesync_store::{CacheSaver, SaveContext};
 
 use crate::state::shared::Shared;
 
-/// The interval between two looks at the indexes and at the free space.
-const LOOK_INTERVAL: Duration = Duration::from_millis(250);
+/// The interval between two checks of the indexes and of the free disk space.
+const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 
-/// The longest time for which files delay a stop.
+/// The longest time for which saving may delay the node's stop.
 const STOP_DELAY_MAX: Duration = Duration::from_secs(2);
 
 /// Gives the indexes their cache. Call it before any entry is applied.
@@ -24,7 +25,7 @@ pub fn open(shared: &Shared) {
     shared.store.indexes().open_cache(Box::new(files), is_suspect);
 }
 
-/// Works until the node ends.
+/// Saves indexes until the node stops.
 pub fn run(shared: &Shared) {
     let (mut saver, stop_seen_at) = (CacheSaver::default(), OnceCell::new());
     let is_cancelled = || {
@@ -32,7 +33,7 @@ pub fn run(shared: &Shared) {
         shared.stop.has_failed() || shared.stop.wait_for(Duration::ZERO) && is_late()
     };
     loop {
-        let is_stopping = shared.stop.wait_for(LOOK_INTERVAL) || shared.stop.is_set();
+        let is_stopping = shared.stop.wait_for(CHECK_INTERVAL) || shared.stop.is_set();
         let context = SaveContext {
             now: shared.clock.now(),
             disk_headroom: &|| shared.core.status().disk_headroom.unwrap_or(u64::MAX),

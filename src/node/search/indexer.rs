@@ -1,5 +1,7 @@
-//! The thread `index`: it builds new indexes, brings backlogs into them, and links the graphs of
-//! vectors. Queries do not depend on its speed once an index is built (`store/indexes`).
+//! Updating search indexes on the apply thread would slow down every write. So writes leave a
+//! *backlog* of changed documents, and the thread `index` adds them to the indexes. The thread also
+//! builds new indexes, and links the graphs of vectors. Once an index is built, queries do not
+//! depend on this thread's speed (`store/indexes`).
 
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
@@ -9,19 +11,20 @@ use crate::state::queues::SnapshotWork;
 use crate::state::shared::Shared;
 use crate::state::threads::spawn;
 
-/// The pause before a look at the backlogs. The writes of many entries then share one wake-up.
+/// The pause before the thread takes the backlogs. The writes of many entries then share one
+/// wake-up.
 const PAUSE: Duration = Duration::from_millis(2);
 
-/// The pause while the indexes have no memory. Nothing announces that there is some again.
+/// The pause while the indexes have no memory. No event announces that memory is free again.
 const PAUSE_WITHOUT_MEMORY: Duration = Duration::from_millis(100);
 
 /// The pause while indexes wait for the node to catch up, before they load their files.
 const PAUSE_IN_REPLAY: Duration = Duration::from_millis(10);
 
-/// Work of this length was a build, or as much as one.
+/// Work that takes this long was the build of an index, or is treated like one.
 const BUILD_MIN: Duration = Duration::from_millis(100);
 
-/// Tells the thread of new backlogs, if the writer has left any. Call it on the writer's thread.
+/// Wakes the thread if the store's writer has left new backlogs. Call it on the writer's thread.
 #[inline]
 pub fn note_backlogs(shared: &Shared) {
     if shared.store.indexes().take_news() {
@@ -29,7 +32,8 @@ pub fn note_backlogs(shared: &Shared) {
     }
 }
 
-/// Lets the thread return its empty pages, if it exists. It has allocated most of the indexes.
+/// Lets the thread, if it exists, return its empty pages to the allocator. That thread has
+/// allocated most of the indexes.
 pub fn collect_pages(shared: &Shared) {
     if shared.search.queue.lock().has_indexer {
         shared.search.must_collect.store(true, Ordering::Relaxed);
@@ -53,7 +57,7 @@ fn wake(shared: &Shared) {
     shared.search.has_backlog.notify_one();
 }
 
-/// Works until the node ends.
+/// Works on the indexes until the node stops.
 fn run(shared: &Shared) {
     let (search, store) = (&shared.search, &shared.store);
     while !shared.stop.is_set() {
@@ -62,7 +66,8 @@ fn run(shared: &Shared) {
         let began = Instant::now();
         while !shared.stop.is_set() && work(shared) {}
         if began.elapsed() >= BUILD_MIN {
-            // The shares of a build leave deltas in the slots, as those of a snapshot do.
+            // A build shares the store's maps as a snapshot does, so writes have left deltas in the
+            // slots.
             shared.files.submit(SnapshotWork::Free(store.slots.fold_deltas()));
         }
         let has_memory = store.indexes_may_grow();
@@ -71,13 +76,15 @@ fn run(shared: &Shared) {
         }
         let is_done = has_memory && !store.indexes().has_work_left();
         let mut queue = search.queue.lock();
-        match queue.has_backlog || queue.is_closed {
-            true => {}
-            false if store.indexes().awaits_replay() => {
-                _ = search.has_backlog.wait_for(&mut queue, PAUSE_IN_REPLAY);
-            }
-            false if is_done => search.has_backlog.wait(&mut queue),
-            false => _ = search.has_backlog.wait_for(&mut queue, PAUSE_WITHOUT_MEMORY),
+        if queue.has_backlog || queue.is_closed {
+            continue;
+        }
+        if store.indexes().awaits_replay() {
+            _ = search.has_backlog.wait_for(&mut queue, PAUSE_IN_REPLAY);
+        } else if is_done {
+            search.has_backlog.wait(&mut queue);
+        } else {
+            _ = search.has_backlog.wait_for(&mut queue, PAUSE_WITHOUT_MEMORY);
         }
     }
 }
@@ -89,7 +96,7 @@ fn work(shared: &Shared) -> bool {
         indexes.end_replay();
     }
     let was_narrowed = store.index_write_window().is_some_and(|window| window.is_narrowed);
-    // Read before the turns, which free the last originals of moved documents.
+    // Read the flag before the turns, which free the last originals of moved documents.
     let must_collect = shared.search.must_collect.swap(false, Ordering::Relaxed);
     let has_worked = store.work_on_indexes();
     if must_collect {

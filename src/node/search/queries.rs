@@ -1,5 +1,7 @@
-//! The threads `search-i`. There is one for each processor, and one more for each slow query, so
-//! that these hold up no fast one. A job that waits for its index or for memory takes no thread.
+//! A search query may run for long, and must not block the threads that serve connections. So
+//! queries run as *jobs* on the threads `search-i`, which start on demand. There is one thread for
+//! each processor, and one more for each slow query, so that slow queries hold up no fast query. A
+//! job that waits for its index or for memory is *parked*, and takes no thread.
 
 use std::cell::Cell;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -37,13 +39,13 @@ const FAST_MAX: Duration = Duration::from_millis(5);
 /// After this time without a job, a thread frees the cursors that nobody has read to their end.
 const IDLE_MAX: Duration = Duration::from_secs(10);
 
-/// Ends the wait of a job after one of its runs. Its fields change only under the queue's lock, so
-/// no thread may release working memory under that lock.
+/// Ends the wait of a parked job. Its fields change only under the queue's lock, which `wake`
+/// takes. So no thread may release working memory under that lock.
 struct JobWaker {
     shared: Weak<Shared>,
-    /// The release may come before the job is parked.
+    /// True once the job is woken, which may happen before it is parked.
     is_woken: AtomicBool,
-    /// Its key among the parked jobs.
+    /// The job's key among the parked jobs.
     parked_at: OnceLock<(Now, u64)>,
 }
 
@@ -70,14 +72,15 @@ impl Wake for JobWaker {
         let mut queue = shared.search.queue.lock();
         self.is_woken.store(true, Ordering::Relaxed);
         if let Some(job) = self.parked_at.get().and_then(|key| queue.parked.remove(key)) {
-            // It is first in the pool's queue, where other requests wait for its attempt.
+            // The job is first in the queue of the working memory, where other requests wait behind
+            // it.
             queue.ready.push_front(job);
             shared.search.has_job.notify_one();
         }
     }
 }
 
-/// Takes a job. Its owner is told the end in any case.
+/// Queues a job. Its owner gets a result in any case.
 pub fn submit(shared: &Shared, owner: JobOwner, job: SearchJob) {
     let search = &shared.search;
     let mut queue = search.queue.lock();
@@ -93,7 +96,8 @@ pub fn submit(shared: &Shared, owner: JobOwner, job: SearchJob) {
     search.has_job.notify_one();
 }
 
-/// Starts a thread if the idle ones are too few for this many jobs, and another one may start.
+/// Starts a thread if the idle threads are too few for this many jobs, and the limit allows
+/// another.
 fn add_thread_for(shared: &Shared, queue: &mut SearchQueue, jobs: usize) {
     let slow = queue.slow.min((shared.gauge.limit() / SLOW_THREAD_BYTES).max(1) as usize);
     let threads_max = THREADS_MAX.min(*FAST_THREADS_MAX + slow);
@@ -117,7 +121,8 @@ fn run(shared: &Shared) {
     let search = &shared.search;
     // The time at which the current job becomes slow; `None` once it has.
     let slow_at = Cell::new(None);
-    // A query looks at the clock several times a millisecond.
+    // A query reads the clock several times a millisecond, so this is the place to notice that it
+    // is slow.
     let now = || {
         let now = shared.clock.now();
         if slow_at.get().is_some_and(|at| now >= at) {
@@ -170,8 +175,8 @@ fn run(shared: &Shared) {
     }
 }
 
-/// Runs a job once. A panic fails only this query, which reads a version of an index and changes
-/// none. The panic hook writes the log.
+/// Runs a job once. A panic fails only this query, because a query only reads a version of an
+/// index. The panic hook writes the log.
 fn run_guarded(job: &mut SearchJob, context: &SearchContext<'_>, waker: &Waker) -> SearchProgress {
     catch_unwind(AssertUnwindSafe(|| job.run(context, waker))).unwrap_or_else(|_| {
         let reply = Reply::error("ERR a bug has ended the query: see the log of the node");
@@ -187,7 +192,7 @@ fn next_job(
     loop {
         let first_at = queue.parked.first_key_value().map(|((at, _), _)| *at);
         if first_at.is_some_and(|at| queue.is_closed || at <= shared.clock.now()) {
-            // Behind the new jobs: thousands of waiting queries must not hold these up.
+            // Queue it after the new jobs: thousands of waiting queries must not hold those up.
             let due = queue.parked.pop_first().map(|(_, job)| job);
             queue.ready.extend(due);
         }

@@ -1,4 +1,6 @@
-//! ACL LOAD and ACL SAVE: reads and writes the file of `--aclfile`.
+//! ACL LOAD and ACL SAVE move users between the file of `--aclfile` and the cluster. Users are
+//! replicated, but the file belongs to one node. So this file does the node's file I/O, and returns
+//! a `LoadUsers` command, which the client's connection then proposes to the log.
 
 use std::fs::{self, File};
 use std::io::{Read, Write};
@@ -21,7 +23,7 @@ pub fn read(path: &Path) -> Result<AclFile, String> {
     let (name, mut bytes) = (path.display(), Vec::new());
     // A daemon, a node that restarts itself and ACL LOAD would find a pipe or standard input empty,
     // and an empty file restricts nobody.
-    if fs::metadata(path).is_ok_and(|it| !it.is_file()) {
+    if fs::metadata(path).is_ok_and(|metadata| !metadata.is_file()) {
         return Err(format!("{name} is not a regular file"));
     }
     File::open(path)
@@ -32,7 +34,8 @@ pub fn read(path: &Path) -> Result<AclFile, String> {
     parse_acl_file(&text).map_err(|error| format!("{name}: {error}"))
 }
 
-/// Answers [`NodeRequest::AclFile`](nodesync_protocol::NodeRequest::AclFile).
+/// Answers [`NodeRequest::AclFile`](nodesync_protocol::NodeRequest::AclFile) with the encoded
+/// command for the log, or with an error.
 pub fn answer(shared: &Shared, saves: bool) -> Reply {
     let path = shared.config.users.aclfile.as_ref().expect("the session has checked the setting");
     let node = shared.boot.incarnation();
@@ -49,14 +52,17 @@ pub fn answer(shared: &Shared, saves: bool) -> Reply {
     }
 }
 
-/// Takes the next step of ACL SAVE. The driver asks again until the log confirms a written file.
+/// Takes the next step of ACL SAVE. The connection asks again until the log confirms a written
+/// file.
 fn save(shared: &Shared, node: u64, path: &Path) -> Result<LoadUsers, String> {
-    // Otherwise two clients would share the temporary file, or the older users could win.
+    // Without the lock, two clients would share the temporary file, or an older list of users could
+    // be written last.
     static SAVING: Mutex<()> = Mutex::new(());
     let _one_at_a_time = SAVING.lock();
     let users = shared.store.users().get();
     let text = users.to_file_text(shared.server_info.password_digest());
-    let file = parse_acl_file(&text).map_err(|it| format!("a start could not load it: {it}"))?;
+    let file =
+        parse_acl_file(&text).map_err(|error| format!("a start could not load it: {error}"))?;
     if users.is_news(node, file.digest()) {
         return Ok(LoadUsers { node, usage: AclFileUse::Announce, file });
     }

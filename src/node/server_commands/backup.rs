@@ -1,12 +1,14 @@
-//! BACKUP: a client reads a snapshot of this node's state, piece by piece.
+//! BACKUP lets a client download a snapshot of this node's state over an ordinary connection. The
+//! connection's thread must not block, so another thread encodes the snapshot (`backup_writer.rs`),
+//! and the client polls for it piece by piece.
 //!
-//! BACKUP returns null while the node measures the snapshot, then its index, term and length. Each
-//! BACKUP READ returns the next chunk, and null after the last. Chunks are short if the encoder
-//! lags. The snapshot has all that the node had applied at the first BACKUP, so send a strong
-//! read such as DBSIZE before. A fifth client at a time gets TRYAGAIN.
+//! BACKUP returns null while the node measures the snapshot, then the snapshot's index, term and
+//! length. Each BACKUP READ returns the next chunk, and null after the last. Chunks are short if
+//! the encoder lags. The snapshot has every entry that the node had applied at the first BACKUP, so
+//! a client should first send a strong read such as DBSIZE. A fifth client at a time gets TRYAGAIN.
 //!
-//! BACKUP CLUSTER reads a file with the snapshots of all groups instead (`groups/backup`).
-//! It returns the file's length alone. A chunk is empty until its group has sent it.
+//! BACKUP CLUSTER reads a file with the snapshots of all groups instead (`groups/backup`). It
+//! returns only the file's length. A chunk is empty while its group has not sent it yet.
 
 use std::fmt::Display;
 use std::sync::Arc;
@@ -26,11 +28,11 @@ use crate::clients::counted::Counted;
 use crate::clients::registry::{BackupState, ConnectedClient, PendingBackup};
 use crate::state::shared::Shared;
 
-/// The clients that may take a backup at the same time: each has a thread and a snapshot.
+/// The most clients that may take a backup at the same time. Each has a thread and a snapshot.
 const BACKUPS_MAX: usize = 4;
 
-/// BACKUP: opens a snapshot that holds all that this node had applied when the client first asked.
-/// Null while it is being measured.
+/// BACKUP: opens a snapshot with every entry that this node had applied when the client first
+/// asked. Returns null while the snapshot is being measured.
 pub fn prepare(shared: &Shared, client: &Arc<ConnectedClient>) -> Reply {
     let mut backup = client.backup.lock();
     let pending = match mem::take(&mut *backup) {
@@ -54,7 +56,8 @@ pub fn prepare(shared: &Shared, client: &Arc<ConnectedClient>) -> Reply {
     }
 }
 
-/// Ends a client's earlier backup, and starts the thread of its next one. An error is the refusal.
+/// Ends a client's earlier backup, and starts the thread of a new backup. An error is the reply
+/// that refuses it.
 pub fn begin(
     shared: &Shared,
     earlier: BackupState,
@@ -65,7 +68,10 @@ pub fn begin(
         return Err(unreadable(Rejected::Copying));
     }
     let (ready, pending) = bounded(1);
-    backup_writer::start(shared, format, move |it| _ = ready.send(it.map(|it| (it, counted))))
+    let send = move |opened: io::Result<BackupStream>| {
+        _ = ready.send(opened.map(|stream| (stream, counted)));
+    };
+    backup_writer::start(shared, format, send)
         .map_err(|error| Reply::error(format!("TRYAGAIN no thread for the backup: {error}")))?;
     Ok(pending)
 }
@@ -79,12 +85,13 @@ pub fn poll(pending: &PendingBackup) -> io::Result<Option<(BackupStream, Counted
     }
 }
 
-/// Ends a client's earlier backup, and counts its next one. An error is the refusal.
+/// Ends a client's earlier backup, and counts a new backup against [`BACKUPS_MAX`]. An error is the
+/// reply that refuses it.
 fn admit(shared: &Shared, earlier: BackupState) -> Result<Counted, Reply> {
     if shared.store.applied() == 0 {
         return Err(Reply::error("LOADING this node has no data yet"));
     }
-    // A client that starts again keeps its place among the backups.
+    // A client that starts again keeps its slot among the backups.
     if let BackupState::Open(_, counted)
     | BackupState::AwaitingCluster(_, counted)
     | BackupState::ReadingCluster(_, counted) = earlier
@@ -103,7 +110,8 @@ fn unreadable(reason: impl Display) -> Reply {
     Reply::error(format!("ERR cannot read the snapshot: {reason}"))
 }
 
-/// BACKUP CLUSTER: has all groups write snapshots of one instant. Null until they have.
+/// BACKUP CLUSTER: lets all groups write snapshots of one point in time. Returns null until they
+/// have.
 pub fn prepare_cluster(shared: &Shared, client: &Arc<ConnectedClient>) -> Reply {
     let mut backup = client.backup.lock();
     if shared.store.layout_revision() == 0 || matches!(*backup, BackupState::Wanted(..)) {
@@ -124,7 +132,7 @@ pub fn prepare_cluster(shared: &Shared, client: &Arc<ConnectedClient>) -> Reply 
             return Reply::Array(vec![Reply::Integer(total.cast_signed())]);
         }
         Some(Delivery::Failed(reason)) => return cluster_failure(&reason),
-        // Below level 8 a backup holds one group, as in the programs of those levels.
+        // Below feature level 8 a backup holds only one group, as in the releases of those levels.
         Some(_) => {
             drop((backup, counted));
             return prepare(shared, client);
@@ -144,7 +152,8 @@ fn cluster_failure(reason: &str) -> Reply {
     Reply::error(format!("{NO_CLUSTER_BACKUP}: {reason}"))
 }
 
-/// BACKUP READ: the next piece; null after the last one, and then the snapshot is released.
+/// BACKUP READ: returns the next piece. After the last piece it returns null, and releases the
+/// snapshot.
 pub fn read(shared: &Shared, client: &ConnectedClient) -> Reply {
     let mut backup = client.backup.lock();
     let reply = match &mut *backup {

@@ -1,12 +1,13 @@
-//! The thread that encodes a backup straight from memory, so that a full disk prevents none.
+//! A backup must work while the node's disk is full. So this thread encodes a snapshot straight
+//! from memory, and streams it to the reader (BACKUP, SYNC or SAVE).
 //!
-//! It makes two passes over a snapshot. The first one measures the file, whose length the reader
-//! learns before any byte. The second one keeps a few pieces ahead of the reader.
+//! The thread makes two passes over the snapshot. The first pass measures the file, because the
+//! reader needs the length before any byte. The second pass stays a few pieces ahead of the reader.
 //!
 //! A snapshot keeps each value alive that later writes replace, and a reader may take hours. Writes
 //! must never wait for that reader. So when memory gets short, the thread *spills*: it writes the
-//! rest to the node's disk at once, and frees the snapshot. If the disk is full too, the backup
-//! fails.
+//! rest of the file to the node's disk at once, and frees the snapshot. If the disk is full too,
+//! the backup fails.
 
 use std::io::{self, BufWriter, Write};
 use std::time::Duration;
@@ -26,19 +27,22 @@ use crate::state::threads::PanicWatch;
 use crate::threading::stop::Stop;
 use crate::threading::waker::waker;
 
-/// The interval at which a waiting thread looks at the node and its memory.
-const LOOK_INTERVAL: Duration = Duration::from_millis(20);
+/// The interval at which a waiting thread checks whether the node stops or lacks memory.
+const CHECK_INTERVAL: Duration = Duration::from_millis(20);
 
-/// The longest wait for a snapshot that the node writes for itself. A full disk may stall one.
+/// The longest wait for a snapshot that the node writes for itself. A full disk may stall such a
+/// snapshot.
 const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// That wait grows by a second for this much data.
+/// [`SNAPSHOT_TIMEOUT`] grows by a second for this much data.
 const SLOW_DISK_BYTES_PER_SECOND: u64 = 10 << 20;
 
-/// A backup spills once the process has grown by the memory for data divided by this, …
+/// A backup spills once the process has grown by `maxmemory` (or the process's limit) divided by
+/// this.
 const GROWTH_PART: u64 = 4;
 
-/// … but not for less than this, which buffers and the log may take at any time.
+/// A backup never spills for less growth than this, which buffers and the log may cause at any
+/// time.
 const GROWTH_BYTES_MIN: u64 = 32 << 20;
 
 /// The memory of a record in the maps of a detached snapshot, which may be under half full.
@@ -49,7 +53,7 @@ const SPARE_PART: usize = 8;
 
 /// The format of a backup's file.
 pub trait BackupFormat: Send + 'static {
-    /// From now on no write changes the file.
+    /// Notes that the snapshot is taken, so no later write changes the file.
     fn note_snapshot(&self, _: &Shared) {}
 
     /// True if the node also takes a snapshot of its own, which shortens its log.
@@ -58,7 +62,7 @@ pub trait BackupFormat: Send + 'static {
     }
 
     /// Counts the bytes of the file, or fails if the format cannot hold the state.
-    fn measure(&mut self, snapshot: &Snapshot, meter: &mut Meter<'_>) -> io::Result<()>;
+    fn measure(&mut self, snapshot: &Snapshot, counter: &mut ByteCounter<'_>) -> io::Result<()>;
 
     /// Writes the file that was measured.
     fn write(&self, snapshot: Snapshot, out: &mut dyn Write) -> io::Result<()>;
@@ -68,8 +72,8 @@ pub trait BackupFormat: Send + 'static {
 pub struct NativeFormat;
 
 impl BackupFormat for NativeFormat {
-    fn measure(&mut self, snapshot: &Snapshot, meter: &mut Meter<'_>) -> io::Result<()> {
-        snapshot.clone().measure(meter).map(drop)
+    fn measure(&mut self, snapshot: &Snapshot, counter: &mut ByteCounter<'_>) -> io::Result<()> {
+        snapshot.clone().measure(counter).map(drop)
     }
 
     fn write(&self, snapshot: Snapshot, out: &mut dyn Write) -> io::Result<()> {
@@ -77,13 +81,14 @@ impl BackupFormat for NativeFormat {
     }
 }
 
-/// Lives as long as a backup keeps its snapshot in memory.
+/// The resources that a backup holds while it keeps its snapshot in memory.
 struct BackupHold {
     snapshot: SnapshotHold,
     maps: Reserved,
 }
 
-/// Starts a backup with all that this node has applied by now. Its thread calls `ready`.
+/// Starts a backup of every entry that this node has applied by now. The backup's thread calls
+/// `ready` once it knows the length, or has failed.
 ///
 /// # Errors
 /// The system has no thread left.
@@ -124,7 +129,7 @@ pub fn start_for_groups(shared: &Shared, part: Box<BackupSnapshot>, hold: Snapsh
     }
 }
 
-/// The error of a backup that the end of its node cuts short.
+/// The error of a backup that is cut short because the node stops.
 pub fn stopping() -> io::Error {
     io::Error::other("the node is stopping")
 }
@@ -139,7 +144,7 @@ pub fn spawn(shared: &Shared, work: impl FnOnce(&Shared) + Send + 'static) -> io
     }))
 }
 
-/// Has the apply thread take a snapshot between two entries, and detaches it.
+/// Lets the apply thread take a snapshot between two entries, and [detaches](detach) the snapshot.
 fn take_snapshot(
     shared: &Shared,
     format: &impl BackupFormat,
@@ -147,7 +152,8 @@ fn take_snapshot(
     let mut maps = reserve_maps(shared, shared.store.stats(), None)?;
     let target = SnapshotTarget::new(&shared.store, shared.clock.now());
     wait_while(shared, || !target.is_reached(&shared.store, shared.clock.now()))?;
-    // While another snapshot shares the maps, the apply thread would have to copy each changed one.
+    // While another snapshot shares the store's maps, the apply thread would have to copy each
+    // changed map.
     wait_while(shared, || shared.core.is_taking_snapshot())?;
     let (reply_to, reply) = bounded(1);
     shared.core.send_to_apply(ApplyJob::BackUp(reply_to));
@@ -164,8 +170,8 @@ fn take_snapshot(
     Ok((snapshot, BackupHold { snapshot: hold, maps }))
 }
 
-/// Waits in the pool's queue for the memory of a backup. With the `hold` of its snapshot it is
-/// never refused.
+/// Waits in the queue of the working memory for the memory of a backup's maps. A backup that has
+/// the `hold` of a snapshot already is never refused.
 fn reserve_maps(
     shared: &Shared,
     stats: Stats,
@@ -183,8 +189,10 @@ fn reserve_maps(
             Err(refusal) => refusal,
         };
         let is_overdue = shared.clock.now() >= deadline;
-        // Committed writes may wait for the snapshot. And one member must not fail all groups.
-        if hold.is_some_and(|it| it.is_awaited() || is_overdue || refusal == NoMemory::TooLarge) {
+        // Committed writes may wait for the snapshot. And one member must not fail the backup of
+        // all groups.
+        if hold.is_some_and(|hold| hold.is_awaited() || is_overdue || refusal == NoMemory::TooLarge)
+        {
             return Ok(memory.force(Consumer::Backup, bytes));
         }
         if shared.stop.wait_for(Duration::ZERO) {
@@ -198,8 +206,9 @@ fn reserve_maps(
                 NoMemory::TooLarge => "the process has no memory for a backup".into(),
             }));
         }
-        // No release tells of a stop, of the writes, or of memory that the process has regained.
-        let _ = woken.recv_timeout(LOOK_INTERVAL);
+        // Poll as well: the waker does not fire for a stop, for waiting writes, or for memory that
+        // the process has regained.
+        let _ = woken.recv_timeout(CHECK_INTERVAL);
     }
 }
 
@@ -216,20 +225,21 @@ fn wait_while(shared: &Shared, mut must_wait: impl FnMut() -> bool) -> io::Resul
     let writing = Duration::from_secs(shared.store.stats().bytes / SLOW_DISK_BYTES_PER_SECOND);
     let deadline = shared.clock.now() + (SNAPSHOT_TIMEOUT + writing);
     while must_wait() && shared.clock.now() < deadline {
-        if shared.stop.wait_for(LOOK_INTERVAL) {
+        if shared.stop.wait_for(CHECK_INTERVAL) {
             return Err(stopping());
         }
     }
     Ok(())
 }
 
-/// Gives the store its maps back.
+/// Gives a snapshot its own maps of records, so that it no longer shares the store's maps.
 fn detach(shared: &Shared, snapshot: Snapshot) -> Snapshot {
     let snapshot = snapshot.detached();
     shared.files.submit(SnapshotWork::Free(shared.store.slots.fold_deltas()));
     snapshot
 }
 
+/// Measures the snapshot, hands its stream to `ready`, and writes the file into that stream.
 fn encode(
     shared: &Shared,
     snapshot: Snapshot,
@@ -237,20 +247,22 @@ fn encode(
     mut format: impl BackupFormat,
     ready: impl FnOnce(io::Result<BackupStream>),
 ) {
-    // Resident bytes: the allocator keeps the addresses of an earlier peak, which hide growth.
+    // Use the resident size: the allocator keeps the addresses of an earlier peak, which would hide
+    // growth.
     let used_max = shared.process_size().resident + growth_max(shared);
-    let mut meter = Meter { len: 0, stop: &shared.stop };
-    if let Err(error) = format.measure(&snapshot, &mut meter) {
+    let mut counter = ByteCounter { len: 0, stop: &shared.stop };
+    if let Err(error) = format.measure(&snapshot, &mut counter) {
         return ready(Err(error));
     }
-    let (parts, stream) = BackupStream::channel(snapshot.meta(), meter.len);
+    let (parts, stream) = BackupStream::channel(snapshot.meta(), counter.len);
     ready(Ok(stream));
-    let outlet = Outlet { shared, parts: &parts, hold, used_max, spilled: None };
-    let mut out = BufWriter::with_capacity(PIECE_BYTES, outlet);
+    let sink = BackupSink { shared, parts: &parts, hold, used_max, spilled: None };
+    let mut out = BufWriter::with_capacity(PIECE_BYTES, sink);
     let written = format.write(snapshot, &mut out).and_then(|()| out.flush());
-    let (Outlet { hold, spilled, .. }, _) = out.into_parts();
-    // Before the wait for the reader: the apply thread may be waiting for this. The snapshot
-    // thread still has the replaced values that the backup has shared, so it ends the hold.
+    let (BackupSink { hold, spilled, .. }, _) = out.into_parts();
+    // Release the snapshot before waiting for the reader, because the apply thread may be waiting
+    // for the release. The snapshot thread ends the hold, because it still has the replaced values
+    // that the backup has shared.
     drop(hold.maps);
     shared.files.submit(SnapshotWork::Release(hold.snapshot));
     let last = match written.and_then(|()| spilled.map(|file| file.read()).transpose()) {
@@ -262,7 +274,8 @@ fn encode(
 }
 
 fn growth_max(shared: &Shared) -> u64 {
-    let data = Some(shared.store.memory.max()).filter(|it| *it > 0).unwrap_or(shared.gauge.limit());
+    let data =
+        Some(shared.store.memory.max()).filter(|max| *max > 0).unwrap_or(shared.gauge.limit());
     (data / GROWTH_PART).max(GROWTH_BYTES_MIN)
 }
 
@@ -273,7 +286,7 @@ fn send(
     must_give_up: impl Fn() -> bool,
 ) -> io::Result<bool> {
     while !must_give_up() {
-        match parts.send_timeout(part, LOOK_INTERVAL) {
+        match parts.send_timeout(part, CHECK_INTERVAL) {
             Ok(()) => return Ok(true),
             Err(SendTimeoutError::Timeout(unsent)) => part = unsent,
             Err(SendTimeoutError::Disconnected(_)) => return Err(io::ErrorKind::BrokenPipe.into()),
@@ -283,12 +296,12 @@ fn send(
 }
 
 /// Counts the bytes of the first pass. Fails when the node stops.
-pub struct Meter<'a> {
+pub struct ByteCounter<'a> {
     pub len: u64,
     stop: &'a Stop,
 }
 
-impl Write for Meter<'_> {
+impl Write for ByteCounter<'_> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         self.len += bytes.len() as u64;
         if self.stop.is_set() { Err(stopping()) } else { Ok(bytes.len()) }
@@ -299,8 +312,8 @@ impl Write for Meter<'_> {
     }
 }
 
-/// Takes the bytes of the second pass: for the reader, and after a spill for the disk.
-struct Outlet<'a> {
+/// Takes the bytes of the second pass, and sends them to the reader or, after a spill, to the disk.
+struct BackupSink<'a> {
     shared: &'a Shared,
     parts: &'a Sender<BackupPart>,
     hold: BackupHold,
@@ -309,7 +322,7 @@ struct Outlet<'a> {
     spilled: Option<SnapshotFile>,
 }
 
-impl Outlet<'_> {
+impl BackupSink<'_> {
     fn must_free_snapshot(&self) -> bool {
         self.shared.stop.is_set()
             || self.hold.snapshot.is_awaited()
@@ -328,7 +341,7 @@ impl Outlet<'_> {
     }
 }
 
-impl Write for Outlet<'_> {
+impl Write for BackupSink<'_> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         let piece = &bytes[..bytes.len().min(PIECE_BYTES)];
         if self.spilled.is_none()

@@ -1,4 +1,6 @@
-//! CONFIG SET: the parameters that a running node can change.
+//! CONFIG SET changes the settings of a running node. This file checks the changes against the
+//! node's limits, and passes them on to the store, the replica and the clients' limits. It also
+//! derives the default memory limits again when the memory of the process changes.
 
 use nodesync_protocol::{Changes, Reply, setting};
 use nodesync_raft::replica::Input;
@@ -11,7 +13,7 @@ use crate::state::queues::SnapshotWork;
 use crate::state::shared::Shared;
 use crate::threading::stop::Stop;
 
-/// Redis's name of a log level; `None` for one that Redis does not have.
+/// Redis's name of a log level. `None` for a level that Redis does not have.
 pub fn level_name(level: log::LevelFilter) -> Option<&'static str> {
     match level {
         log::LevelFilter::Off => Some("nothing"),
@@ -23,8 +25,8 @@ pub fn level_name(level: log::LevelFilter) -> Option<&'static str> {
     }
 }
 
-/// Applies the settings of the configuration. Then repeats the changes from before a restart that
-/// the node has made by itself.
+/// Applies the settings of the configuration at the start. If the node has restarted itself, also
+/// repeats each CONFIG SET from before that restart.
 pub fn restore_settings(shared: &Shared) {
     apply(shared, &shared.config.parameters);
     for (name, value) in shared.stop.settings.list() {
@@ -39,7 +41,8 @@ pub fn restore_settings(shared: &Shared) {
     resize(shared);
 }
 
-/// The `maxdisk` among those changes. The start needs it before it loads the data.
+/// The `maxdisk` that CONFIG SET has set before the node restarted itself. The start needs it
+/// before it loads the data.
 pub fn kept_maxdisk(stop: &Stop) -> Option<u64> {
     stop.settings
         .list()
@@ -50,8 +53,8 @@ pub fn kept_maxdisk(stop: &Stop) -> Option<u64> {
         .ok()
 }
 
-/// Applies `maxmemory`, `maxdisk` and `feed-memory` together, if `changes` has one. Returns the
-/// refusal, if any.
+/// Applies `maxmemory`, `maxdisk` and `feed-memory` together, if `changes` has any of them. Returns
+/// the refusal, if any.
 fn change_limits(shared: &Shared, changes: &Changes) -> Option<Reply> {
     let Shared { store, core, config, .. } = shared;
     let memory_max = setting::MAXMEMORY.changed(changes);
@@ -92,8 +95,8 @@ fn change_limits(shared: &Shared, changes: &Changes) -> Option<Reply> {
 
 /// Applies all `changes`, or none of them.
 pub fn configure(shared: &Shared, changes: &Changes) -> Reply {
-    // Otherwise two clients could leave the store, the replica and CONFIG GET with different
-    // values.
+    // Without the lock, two clients could leave the store, the replica and CONFIG GET with
+    // different values.
     let _one_at_a_time = shared.settings.begin_change();
     // Each client needs a descriptor, and the node has reserved those that it needs itself.
     if setting::MAXCLIENTS
@@ -128,14 +131,15 @@ pub fn configure(shared: &Shared, changes: &Changes) -> Reply {
     Reply::OK
 }
 
-/// Takes in the memory that the system allows now. A container can be resized while it runs.
+/// Adopts the memory limit that the system sets now. A container can be resized while it runs.
 pub fn follow_system_limit(shared: &Shared, system_bytes: u64) {
     let _one_at_a_time = shared.settings.begin_change();
     shared.gauge.set_system_limit(system_bytes);
     resize(shared);
 }
 
-/// Sets the limit of the process, and each of its shares that the operator has not chosen.
+/// Sets the memory limit of the process, and each share of that limit which the operator has not
+/// chosen.
 fn resize(shared: &Shared) {
     let Shared { config, gauge, .. } = shared;
     let stated = shared.server_info.config.read(setting::PROCESS_MEMORY);
@@ -151,8 +155,8 @@ fn resize(shared: &Shared) {
 
     let set_later = shared.stop.settings.list();
     let is_set = |name: &str| {
-        config.parameters.iter().any(|(it, _)| *it == name)
-            || set_later.iter().any(|(it, _)| it == name)
+        config.parameters.iter().any(|(set, _)| *set == name)
+            || set_later.iter().any(|(set, _)| set == name)
     };
     let mut changes = Changes::new();
     if config.memory_max.is_none() && !is_set(setting::MAXMEMORY.name()) {
@@ -171,8 +175,8 @@ fn apply(shared: &Shared, changes: &Changes) {
     let parameters = &shared.server_info.config;
     parameters.change(changes.iter().cloned());
 
-    // These follow from the present values alone, so a start and any series of CONFIG SET that
-    // reach the same values give the same limits.
+    // These limits follow from the current values alone, so a start and any series of CONFIG SET
+    // that reach the same values give the same limits.
     let client_bytes_max = parameters.client_bytes_max();
     shared.clients.memory.set_max(client_bytes_max);
     shared.store.working_memory().set_batch_replies_max(client_bytes_max);
@@ -180,7 +184,7 @@ fn apply(shared: &Shared, changes: &Changes) {
     shared.pubsub.set_events(parameters.read(setting::NOTIFY_KEYSPACE_EVENTS));
     shared.statistics.configure(parameters);
 
-    // These exist before the node does, and act only on a change.
+    // The following parts get their first values before the node exists, and need only the changes.
     if let Some(time) = setting::KEEP_FLUSHED.changed(changes) {
         shared.files.keep_flushes_for(time);
     }

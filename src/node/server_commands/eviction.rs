@@ -1,4 +1,6 @@
-//! The cluster's eviction policies in the node's log, and a warning if its flag names others.
+//! The eviction policies are replicated settings of the cluster, so a node's `--maxmemory-policy`
+//! may be ignored. This file logs each change of the cluster's policies, and warns the operator if
+//! the flag names other policies.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -7,10 +9,11 @@ use nodesync_base::types::EvictionPolicies;
 
 use crate::state::shared::Shared;
 
-/// A flag may differ for this long without a warning: a new cluster or group is about to take it.
+/// The flag may differ for this long without a warning, because a new cluster or group is about to
+/// adopt it.
 const WARNING_DELAY: Duration = Duration::from_secs(2);
 
-/// The policies of this node's `--maxmemory-policy`, if the cluster has others.
+/// The policies of this node's `--maxmemory-policy`, if they differ from the cluster's.
 pub fn ignored_flag(shared: &Shared) -> Option<EvictionPolicies> {
     let flag = EvictionPolicies::of(Some(shared.config.eviction_policy.as_ref()?));
     flag.differ_from(&shared.store.policies().get()).then_some(flag)
@@ -26,7 +29,7 @@ pub struct PolicyWatch {
 }
 
 impl PolicyWatch {
-    /// Looks for news. The housekeeping thread calls it.
+    /// Logs a change of the policies, or the warning if due. The housekeeping thread calls it.
     pub fn look(&mut self, shared: &Shared) {
         // A node that replays its log passes through old policies.
         if shared.core.awaited().is_some() || shared.is_outside() {

@@ -1,4 +1,7 @@
-//! The state of the node and its cluster as text: INFO, ROLE, NODES, LEADER.
+//! Operators, monitoring and Redis clients learn a node's state from INFO, ROLE, NODES and LEADER.
+//! This file makes those replies. It uses Redis's field names wherever a client may depend on them,
+//! so the Raft leader appears as a master and the followers as its replicas. Each section of INFO
+//! is one function.
 
 pub mod archive;
 pub mod groups;
@@ -27,7 +30,8 @@ use crate::state::shared::Shared;
 use crate::version::{COMMIT, VERSION};
 use usage::{command_stats, error_stats, execution_stats, latency_stats, stage_stats};
 
-/// The leader. Without a live majority, the node that stamps eventual writes.
+/// The node that clients should treat as the leader. Without a live majority, that is the node that
+/// stamps eventual writes.
 pub(super) fn leader(shared: &Shared) -> Option<NodeId> {
     shared.core.leader().or_else(|| {
         let status = shared.core.status();
@@ -85,7 +89,7 @@ pub(super) fn role(shared: &Shared) -> Reply {
     ])
 }
 
-/// The replicas, if this node is a master for clients of Redis. The leader is one. With
+/// The live replicas, if this node is a master for clients of Redis. The leader is a master. With
 /// `--cluster-enabled no`, every node is.
 fn replicas<'a>(shared: &Shared, status: &'a Status) -> Option<Vec<&'a PeerStatus>> {
     if !shared.config.cluster_enabled {
@@ -95,10 +99,12 @@ fn replicas<'a>(shared: &Shared, status: &'a Status) -> Option<Vec<&'a PeerStatu
     (status.role == RoleName::Leader).then(|| alive.collect())
 }
 
-/// NODES: a map for each member. `match` is the index up to which its durable log is known to equal
-/// the leader's. `lag` is the number of the leader's entries that it lacks. The leader knows both
-/// from acknowledgements. The other nodes know them from heartbeats, which are a little older and
-/// count the leader's whole log.
+/// NODES: a map for each member.
+///
+/// `match` is the index up to which the member's durable log is known to equal the leader's. `lag`
+/// is the number of the leader's entries that the member lacks. The leader knows both from
+/// acknowledgements. The other nodes know them from heartbeats, which are a little older and count
+/// the leader's whole log.
 pub(super) fn nodes(shared: &Shared) -> Reply {
     let status = shared.core.status();
     let mut members: Vec<(NodeId, Reply)> =
@@ -147,7 +153,7 @@ fn peer_map(shared: &Shared, status: &Status, peer: &PeerStatus) -> Reply {
 /// Appends a section's lines.
 type Section = fn(&Shared, &Status, &mut String);
 
-/// The sections that INFO shows only by name, or for `all` and `everything`.
+/// The sections that INFO shows only if they are named, or for `all` and `everything`.
 const ON_REQUEST: [&str; 4] = ["Commandstats", "Executionstats", "Latencystats", "Stages"];
 
 /// INFO (Redis): the requested sections, or the default ones, for a client of this database.
@@ -180,8 +186,9 @@ pub fn info(shared: &Shared, wanted: &[String], database: Database) -> String {
         ("Keyspace", keyspace),
     ];
     let mut status = shared.core.status();
-    // All sections must agree that the store is behind. It may catch up between two of them, and a
-    // node would then look ready before an index of those entries counts as loading.
+    // All sections must agree that the store is behind. The store may catch up between two
+    // sections, and the node would then look ready before a search index of those entries counts as
+    // loading.
     if shared.store.applied() < status.awaited {
         status.awaited = u64::MAX;
     }
@@ -231,7 +238,7 @@ fn begin_section(name: &str, wanted: &[String], out: &mut String) -> bool {
     is_wanted
 }
 
-/// One `name:value` line.
+/// Appends one `name:value` line.
 fn line(out: &mut String, name: &str, value: impl std::fmt::Display) {
     write!(out, "{name}:{value}\r\n").expect("writing to a string cannot fail");
 }
@@ -251,7 +258,7 @@ fn server(shared: &Shared, status: &Status, mode: &str, port: u16, out: &mut Str
     line(out, "arch_bits", usize::BITS);
     line(out, "multiplexing_api", "epoll");
     line(out, "process_id", std::process::id());
-    // As in Redis, it differs for each run and has 40 digits.
+    // As in Redis, the run id differs for each run and has 40 digits.
     line(out, "run_id", format!("{:08x}{:032x}", shared.id.0, shared.boot.id()));
     line(out, "node_id", shared.id);
     line(out, "boot", shared.boot.id());
@@ -332,7 +339,8 @@ fn memory(shared: &Shared, status: &Status, out: &mut String) {
     line(out, "working_memory_max", limits.working_bytes());
     line(out, "working_memory_shortages", working.shortages());
     line(out, "working_memory_waiting", working.waiting());
-    let consumers = Consumer::ALL.map(|it| format!("{}={}", it.name(), working.used_by(it)));
+    let consumers =
+        Consumer::ALL.map(|consumer| format!("{}={}", consumer.name(), working.used_by(consumer)));
     line(out, "working_memory_consumers", consumers.join(","));
     line(out, "pending_bytes", status.pending.1);
     line(out, "total_system_memory", limits.process);
@@ -571,8 +579,8 @@ fn replication(shared: &Shared, status: &Status, out: &mut String) {
     redis_replica_lines(shared, switchover.kept_replica, out);
 }
 
-/// The replicas that have sent PSYNC. They are no `slave` lines: clients and Sentinels would take
-/// them for members.
+/// Appends the Redis replicas that have sent PSYNC. They get no `slave` lines, because clients and
+/// Sentinels would take them for members.
 fn redis_replica_lines(shared: &Shared, kept_replica: Option<String>, out: &mut String) {
     let now = shared.clock.now();
     let (links, error, full_copies, resumptions) = shared.feed.read_replicas(|replicas| {
@@ -588,7 +596,8 @@ fn redis_replica_lines(shared: &Shared, kept_replica: Option<String>, out: &mut 
     for (number, (id, link)) in links.into_iter().enumerate() {
         let ReplicaLink { client, port, index, offset, acknowledged, behind_since, heard_at } =
             link;
-        let ip = shared.clients.get(client).map(|it| it.address.ip().to_canonical().to_string());
+        let ip =
+            shared.clients.get(client).map(|client| client.address.ip().to_canonical().to_string());
         let state = if acknowledged.is_some() { "online" } else { "sync" };
         let value = format!(
             "ip={},port={port},state={state},replid={id},index={index},sent_offset={offset},\
@@ -602,9 +611,10 @@ fn redis_replica_lines(shared: &Shared, kept_replica: Option<String>, out: &mut 
     }
 }
 
-/// The link of REPLICAOF. Redis's `master_` fields are taken: they describe the leader.
+/// Appends the link of REPLICAOF. The fields begin with `source_`, because Redis's `master_` fields
+/// describe the leader here.
 fn source_lines(shared: &Shared, status: &Status, source: &Source, out: &mut String) {
-    // Only a leader has a link, and one that dies cannot report that.
+    // Only a leader has a link, and a leader that dies cannot report the loss of its link.
     let link = match &source.status {
         LinkStatus::Up if status.leader.is_none() => LinkStatus::Down("there is no leader".into()),
         link => link.clone(),
@@ -679,7 +689,7 @@ fn raft(shared: &Shared, status: &Status, out: &mut String) {
         value.extend(peer.is_in_maintenance.then_some(",maintenance=yes"));
         value.extend(shared.zone_of(peer.id).map(|zone| format!(",zone={zone}")));
         value.extend(
-            peer.quorum_round_trip.map(|it| format!(",quorum_rtt_usec={}", it.as_micros())),
+            peer.quorum_round_trip.map(|time| format!(",quorum_rtt_usec={}", time.as_micros())),
         );
         let penalty_ms = peer.takeover_penalty.as_millis();
         value.extend((penalty_ms > 0).then(|| format!(",takeover_penalty_ms={penalty_ms}")));

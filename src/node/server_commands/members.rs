@@ -1,4 +1,6 @@
-//! The answers to MEMBER.
+//! MEMBER lists and changes the members of this node's Raft group. A change takes several log
+//! entries and may meet a change of leader, so the client's connection polls [`change_members`],
+//! which requests the next step until the change has taken effect.
 
 use nodesync_base::types::{
     Member, MemberChange, MemberRole, NodeId, Rejected, Unchangeable, Value,
@@ -9,14 +11,15 @@ use nodesync_raft::replica::RoleName;
 use crate::config::NO_PEERS;
 use crate::state::shared::Shared;
 
-/// Works on a change of the members. Returns the reply once the change is made, or cannot be made.
+/// Requests the next step of a membership change. Returns the reply once the change is made, or
+/// cannot be made.
 pub fn change_members(shared: &Shared, change: &MemberChange) -> Option<Reply> {
     // A standby becomes a learner first.
     let step = match *change {
         MemberChange::Add { .. } if shared.config.stays_single() => {
             return Some(Reply::error(format!("ERR {NO_PEERS}")));
         }
-        // This node knows too little to judge, and a refusal would end the newcomer.
+        // This node knows too little to judge, and a final refusal would stop the new node.
         MemberChange::Add { .. } if shared.core.status().role == RoleName::Joining => {
             return Some(Reply::Unserved(Rejected::Joining.into()));
         }
@@ -25,7 +28,7 @@ pub fn change_members(shared: &Shared, change: &MemberChange) -> Option<Reply> {
         }
         _ => change,
     };
-    // Read this first: the level may come between the two looks.
+    // Read this before planning: the feature level may rise between the two reads.
     let awaits_level = shared.core.awaits_level();
     match shared.plan_change(step) {
         Err(Unchangeable::NeedsLevel(_)) if awaits_level => None,
@@ -58,13 +61,14 @@ fn has_taken_effect(shared: &Shared, change: &MemberChange) -> bool {
     }
 }
 
-/// A warning if the peers or the role on the command line differ from the log. The log counts.
+/// A warning if the peers or the role on the command line differ from the log. The log takes
+/// precedence.
 pub fn differing_peers(shared: &Shared) -> Option<String> {
     let (asked, logged) = (shared.config.members(), shared.core.latest_members());
     if shared.config.joins_as_standby && logged.is_voter(shared.id) && !shared.core.is_standby() {
         return Some("Started with --standby, but is a voter: see `nodesync member demote`".into());
     }
-    // The voters need not name a standby.
+    // The command line of a voter need not name the standbys.
     let is_expected = |id: &NodeId| asked.contains(id) || !logged.is_demoted(*id);
     let members: Vec<NodeId> = logged.ids().filter(is_expected).collect();
     if shared.config.peers.is_empty() || asked == members {

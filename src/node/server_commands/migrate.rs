@@ -1,10 +1,12 @@
-//! MIGRATE: a thread of the pool sends keys to another server, and then deletes them here.
+//! MIGRATE moves keys to another server. A thread of the pool reads the keys, sends them with
+//! RESTORE, and then deletes them here.
 //!
-//! Redis stands still meanwhile, so no key can change. Here other clients go on. The thread
-//! therefore reads each key as WATCH does, and logs its deletion as a transaction that watches it.
-//! A key that has changed stays, and the reply says so.
+//! Redis blocks all clients meanwhile, so no key can change. Here other clients go on. The thread
+//! therefore reads each key's version as WATCH does, and logs the deletion as a transaction that
+//! watches the key. A key that has changed stays, and the reply says so.
 //!
-//! A long value of another group stays there. The thread relays its payload in windows.
+//! A long value that another Raft group owns is not fetched as a whole. The thread relays its DUMP
+//! payload in windows.
 
 mod target;
 
@@ -24,14 +26,14 @@ use nodesync_commands::table::{excerpt, millis_until};
 use nodesync_commands::{Command, Del, Dump, Exec, Ttl, Watch};
 use nodesync_protocol::{Migration, PortableShape, Protocol, Reply};
 use nodesync_service::{Answer, ForwardedRequest, Rendering, Request, RoutedCommand};
-use target::Target;
+use target::TargetConnection;
 
 use crate::clients::registry::{ConnectedClient, MigrationState};
 use crate::state::shared::Shared;
 use crate::state::threads::PanicWatch;
 use crate::threading::waiter::Waiter;
 
-/// The clients that may migrate keys at the same time. Each has a thread and a socket.
+/// The most clients that may migrate keys at the same time. Each has a thread and a socket.
 const MIGRATIONS_MAX: usize = 16;
 
 /// The most keys that are read, sent and deleted together.
@@ -43,8 +45,8 @@ const LOADED_BYTES_MAX: usize = 4 << 20;
 /// The number of commands that [`put_reads`] writes for a key.
 const READS_PER_KEY: usize = 4;
 
-/// Begins a client's MIGRATE at the first call. Returns its reply once it has ended: the client is
-/// woken then.
+/// Begins a client's MIGRATE at the first call. Returns `None` until the migration has ended, which
+/// wakes the client, and then the reply.
 pub fn migrate(
     shared: &Shared,
     client: &Arc<ConnectedClient>,
@@ -66,7 +68,7 @@ pub fn migrate(
     }
 }
 
-/// Starts the thread. The error says why there is none.
+/// Starts the thread of a migration. The error says why no thread could start.
 fn begin(
     shared: &Shared,
     client: &Arc<ConnectedClient>,
@@ -78,7 +80,7 @@ fn begin(
     let (client, migration) = (Arc::clone(client), Arc::clone(migration));
     let task = move || {
         let watch = PanicWatch(&owned);
-        let reply = Transfer::new(watch.0, &client, &migration).run();
+        let reply = RunningMigration::new(watch.0, &client, &migration).run();
         drop(counted);
         *client.migration.lock() = MigrationState::Ended(Box::new(reply));
         client.wake();
@@ -89,13 +91,13 @@ fn begin(
         .map_err(|error| error.to_string())
 }
 
-/// A key as it is sent.
-struct Found<'a> {
-    /// Its stored name.
+/// A key that exists, with all that RESTORE and the later deletion need.
+struct KeyToMigrate<'a> {
+    /// The stored name, which includes the database.
     name: &'a [u8],
     state: KeyState,
     source: PayloadSource,
-    /// 0 if it does not expire.
+    /// 0 if the key does not expire.
     ttl_ms: i64,
 }
 
@@ -119,23 +121,23 @@ impl PayloadSource {
 }
 
 /// One MIGRATE on its thread.
-struct Transfer<'a> {
+struct RunningMigration<'a> {
     shared: &'a Shared,
     client: &'a ConnectedClient,
     migration: &'a Migration,
     waiter: Arc<Waiter>,
-    /// The connection, from the first key that exists on.
-    target: Option<Target<'a>>,
+    /// The connection to the target, which is made for the first key that exists.
+    target: Option<TargetConnection<'a>>,
     /// True once the target has taken a key.
     has_sent: bool,
     /// The first error that concerns only one key.
     error: Option<Reply>,
 }
 
-impl<'a> Transfer<'a> {
+impl<'a> RunningMigration<'a> {
     fn new(shared: &'a Shared, client: &'a ConnectedClient, migration: &'a Migration) -> Self {
         let (waiter, target, error) = (Arc::default(), None, None);
-        Transfer { shared, client, migration, waiter, target, has_sent: false, error }
+        RunningMigration { shared, client, migration, waiter, target, has_sent: false, error }
     }
 
     fn run(mut self) -> Reply {
@@ -158,7 +160,8 @@ impl<'a> Transfer<'a> {
             let mut taken = Vec::new();
             let sent = self.send(&found, &mut taken);
             self.has_sent |= !taken.is_empty();
-            // As in Redis, the keys that the target has confirmed go even if the connection breaks.
+            // As in Redis, the keys that the target has confirmed are deleted even if the
+            // connection breaks.
             if !self.migration.copies && !taken.is_empty() {
                 self.delete(&taken).map_err(|reply| self.failed(reply))?;
             }
@@ -173,8 +176,9 @@ impl<'a> Transfer<'a> {
         if self.has_sent { Reply::Unserved(Unknown::Partly.into()) } else { reply }
     }
 
-    /// Reads the first of these keys. Returns their number, and those that exist.
-    fn find(&self, names: &'a [Vec<u8>]) -> Result<(usize, Vec<Found<'a>>), Reply> {
+    /// Reads a prefix of these keys. Returns the length of that prefix, and the keys in it that
+    /// exist.
+    fn find(&self, names: &'a [Vec<u8>]) -> Result<(usize, Vec<KeyToMigrate<'a>>), Reply> {
         let mut reads = Vec::new();
         names.iter().for_each(|name| put_reads(name, &mut reads));
         let outcomes = self.read(reads.into()).map_err(Reply::Unserved)?;
@@ -189,12 +193,13 @@ impl<'a> Transfer<'a> {
                 ] if let [state] = states[..]
                     && let Some(source) = PayloadSource::of(dumped) =>
                 {
-                    // The reads are not atomic. The next batch reads this key again.
+                    // The reads are not atomic, and the expiry has changed between them. The next
+                    // batch reads this key again.
                     if before.deadline != after.deadline {
                         break;
                     }
                     let ttl_ms = after.deadline.map_or(0, |at| millis_until(at, after.now).max(1));
-                    found.push(Found { name, state, source, ttl_ms });
+                    found.push(KeyToMigrate { name, state, source, ttl_ms });
                 }
                 _ if let Some(failure) = outcomes.iter().find_map(failure_in) => {
                     return Err(Reply::of_failure(failure));
@@ -207,10 +212,11 @@ impl<'a> Transfer<'a> {
         Ok((count, found))
     }
 
-    /// Runs strong reads. Returns the outcomes of the first ones, at least of those for one key.
+    /// Runs strong reads. Returns the outcomes of a prefix of them, which covers at least one key.
     fn read(&self, reads: Bytes) -> Result<Vec<Outcome>, Unserved> {
         let Shared { core, store, .. } = self.shared;
-        // Otherwise the deletion would beat an acknowledged eventual write that was never sent.
+        // Log the keys' eventual writes first. Otherwise the deletion would beat an acknowledged
+        // eventual write that was never sent.
         let (undrained, newest) = store.overlays().undrained(&reads);
         if !undrained.is_empty() {
             core.admit_merges(newest, undrained.len())?;
@@ -264,24 +270,25 @@ impl<'a> Transfer<'a> {
         }
     }
 
-    /// Restores keys at the target, and adds those that it has confirmed to `taken`.
+    /// Restores keys at the target, and adds the confirmed keys to `taken`.
     fn send<'f>(
         &mut self,
-        found: &'f [Found<'a>],
-        taken: &mut Vec<&'f Found<'a>>,
+        found: &'f [KeyToMigrate<'a>],
+        taken: &mut Vec<&'f KeyToMigrate<'a>>,
     ) -> Result<(), Reply> {
         if found.is_empty() {
             return Ok(());
         }
         let mut target = match self.target.take() {
             Some(target) => target,
-            None => Target::connect(self.shared, self.client, self.migration)?,
+            None => TargetConnection::connect(self.shared, self.client, self.migration)?,
         };
-        let mut unsent: Vec<&Found<'a>> = found.iter().collect();
-        // Valkey refuses the later versions of Redis, and has its own for the expiries of fields.
+        let mut unsent: Vec<&KeyToMigrate<'a>> = found.iter().collect();
+        // Try Redis's payload first. Valkey refuses the later payload versions of Redis, and has
+        // its own version for the expiries of fields.
         for family in [Family::Redis, Family::Valkey] {
             let keys = mem::take(&mut unsent);
-            let write = |key: &&Found<'a>| self.write_restore(key, family, &mut target);
+            let write = |key: &&KeyToMigrate<'a>| self.write_restore(key, family, &mut target);
             // The target may have taken the earlier keys. They stay here too, as after any IOERR.
             let sent = cold::catch(|| keys.iter().try_for_each(write));
             let sent =
@@ -303,7 +310,7 @@ impl<'a> Transfer<'a> {
 
     fn write_restore(
         &self,
-        key: &Found<'a>,
+        key: &KeyToMigrate<'a>,
         family: Family,
         out: &mut dyn Write,
     ) -> io::Result<()> {
@@ -320,7 +327,8 @@ impl<'a> Transfer<'a> {
                     out,
                 );
             }
-            // DUMP has only the payload of Redis.
+            // A remote DUMP has only the payload of Redis, so Valkey's payload needs the whole
+            // value.
             PayloadSource::Remote(_) => self.fetch(key.name).ok_or(io::ErrorKind::NotFound)?,
         };
         let len = payload::len(&value, family);
@@ -333,7 +341,8 @@ impl<'a> Transfer<'a> {
         )
     }
 
-    /// Writes a remote reply. In RESP a bulk string has the same bytes as an argument.
+    /// Copies a reply from another group to `out`, window by window. In RESP a bulk string has the
+    /// same bytes as an argument.
     fn relay(&self, handle: &RemoteReply, out: &mut dyn Write) -> io::Result<()> {
         loop {
             let request = ForwardedRequest::Window(handle.id(), Protocol::Resp2);
@@ -355,8 +364,8 @@ impl<'a> Transfer<'a> {
         }
     }
 
-    /// Deletes each key that is still as it was sent.
-    fn delete(&mut self, keys: &[&Found<'a>]) -> Result<(), Reply> {
+    /// Deletes each key that has not changed since it was sent.
+    fn delete(&mut self, keys: &[&KeyToMigrate<'a>]) -> Result<(), Reply> {
         let mut batch = Vec::new();
         for key in keys {
             let commands = &Command::Del(Del { keys: vec![key.name], by: None }).to_vec();
@@ -385,7 +394,7 @@ impl<'a> Transfer<'a> {
     }
 }
 
-/// Appends the reads of a key: its state before all else, and its expiry around its value.
+/// Appends the reads of a key: first its version, and then its expiry before and after its value.
 fn put_reads(key: &[u8], out: &mut Vec<u8>) {
     let reads: [Command<'_>; READS_PER_KEY] = [
         Watch { keys: vec![key], id: None }.into(),

@@ -1,4 +1,6 @@
-//! The commands about the node itself, which need no key: [`answer`] finds the file for each.
+//! Commands such as INFO, CLIENT LIST and CONFIG SET concern the node itself, and need no key. A
+//! connection cannot answer them from the store, so it makes a [`NodeRequest`]. [`answer`]
+//! dispatches each such request to the file that serves it.
 //!
 //! | file | commands |
 //! |---|---|
@@ -46,10 +48,11 @@ use crate::links::link::LinkNote;
 use crate::state::pubsub;
 use crate::state::shared::Shared;
 
-/// The most names of CLUSTER GETKEYSINSLOT. Other clients wait while they are gathered.
+/// The most key names that CLUSTER GETKEYSINSLOT returns. Other clients wait while the names are
+/// gathered.
 const SLOT_NAMES_MAX: usize = 100_000;
 
-/// Answers a question of `client`.
+/// Answers a request of `client` to its node.
 #[expect(clippy::too_many_lines, reason = "one flat match")]
 pub fn answer(shared: &Shared, client: &Arc<ConnectedClient>, question: &NodeRequest) -> Reply {
     let (clients, statistics) = (&shared.clients, &shared.statistics);
@@ -158,8 +161,8 @@ pub fn answer(shared: &Shared, client: &Arc<ConnectedClient>, question: &NodeReq
     }
 }
 
-/// Answers a question that a script may ask too: it changes nothing, and concerns no client. `None`
-/// for all others.
+/// Answers a request that a script may make too, because it changes nothing and concerns no client.
+/// `None` for all other requests.
 pub fn describe(shared: &Shared, question: &NodeRequest) -> Option<Reply> {
     Some(match question {
         NodeRequest::Info { sections, database } => {
@@ -226,7 +229,7 @@ fn track(
     Reply::OK
 }
 
-/// DEBUG LINK: cuts or heals the link to one peer, or those to all.
+/// DEBUG LINK: cuts or heals the link to one peer, or the links to all peers.
 fn cut_links(shared: &Shared, peer: Option<NodeId>, are_cut: bool) -> Reply {
     if !shared.config.is_lab {
         return Reply::error("ERR links can be cut on nodes that were started with --lab yes");

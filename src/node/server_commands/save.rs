@@ -1,5 +1,8 @@
-//! SAVE, BGSAVE and LASTSAVE at a node with `--dump-file`. The node itself does not need that file:
-//! it is for the jobs that have backed up Redis.
+//! Existing backup jobs for Redis call SAVE or BGSAVE, and then copy the RDB file. A node with
+//! `--dump-file` writes that file for them, although the node itself does not need it.
+//!
+//! One save runs at a time, on a thread of the pool. Saves are numbered: [`begin`] returns a
+//! number, and the client's connection polls [`result`] with it.
 
 use std::io::{self, Write};
 use std::path::Path;
@@ -11,13 +14,14 @@ use nodesync_protocol::Reply;
 use nodesync_service::{Answer, Request};
 
 use super::backup_writer::{self, stopping};
-use super::sync::{Purpose, RdbFile};
+use super::sync::{RdbFile, RdbReader};
 use crate::process::atomic_file::replace;
 use crate::process::dump_file::keep_original;
 use crate::state::saves::{AfterSave, SaveStart};
 use crate::state::shared::Shared;
 
-/// Answers [`NodeRequest::Save`](nodesync_protocol::NodeRequest::Save), in the words of Redis.
+/// Begins a save and returns its number, or Redis's error. With `stops`, the node stops after the
+/// save.
 pub fn begin(shared: &Shared, stops: bool) -> Reply {
     let number = match shared.saves.begin(stops) {
         SaveStart::Begun(number) => number,
@@ -30,7 +34,8 @@ pub fn begin(shared: &Shared, stops: bool) -> Reply {
     Reply::Integer(number)
 }
 
-/// Answers [`NodeRequest::SaveResult`](nodesync_protocol::NodeRequest::SaveResult).
+/// The reply for the save with this number, or null while the client must wait. SAVE `waits` for
+/// the file, and BGSAVE only for the snapshot.
 pub fn result(shared: &Shared, number: i64, waits: bool) -> Reply {
     let progress = shared.saves.progress(number);
     match progress.outcome {
@@ -59,7 +64,8 @@ fn finish(shared: &Shared, changes: Result<u64, String>) {
     }
 }
 
-/// Writes all that was acknowledged before the command. Returns the store's count of changes.
+/// Writes a file with every write that was acknowledged before the command. Returns the store's
+/// count of changes.
 fn write(shared: &Shared, path: &Path) -> io::Result<u64> {
     let deadline = shared.clock.now() + shared.config.request_timeout;
     match shared.core.ask_and_wait(Request::Read, &Arc::default(), deadline) {
@@ -71,7 +77,7 @@ fn write(shared: &Shared, path: &Path) -> io::Result<u64> {
         _ => {}
     }
     let (changes, (ready, pending)) = (shared.store.counters.changes(), bounded(1));
-    backup_writer::start(shared, RdbFile::new(Purpose::Save), move |stream| {
+    backup_writer::start(shared, RdbFile::new(RdbReader::Save), move |stream| {
         _ = ready.send(stream)
     })?;
     let mut stream = pending.recv().map_err(|_| stopping())??;

@@ -1,4 +1,7 @@
-//! This node as a Redis Sentinel: the answers of SENTINEL, and the events for its own listeners.
+//! Clients of Redis Sentinel ask a Sentinel for the master, and listen for its failover events.
+//! Each node plays that Sentinel, with the Raft leader as the master. This file answers SENTINEL,
+//! and publishes the events to this node's subscribers. If the node has no leader, it disconnects
+//! the clients that use Sentinel, so that they ask again.
 
 use std::net::{IpAddr, SocketAddr};
 
@@ -15,8 +18,8 @@ use crate::state::shared::Shared;
 
 /// Answers a subcommand of SENTINEL.
 pub fn answer(shared: &Shared, client: &ConnectedClient, question: SentinelQuery) -> Reply {
-    // So a master that a client was told is never replaced without an event, however briefly it
-    // has led.
+    // Announce first, so that a master which a client was told is never replaced without an event,
+    // however briefly it has led.
     let status = announce_master(shared);
     if question.chooses_node() {
         pubsub::note_sentinel_host(shared, client.address.ip(), status.term);
@@ -75,7 +78,8 @@ fn view<'a>(shared: &'a Shared, status: &Status) -> SentinelView<'a> {
     }
 }
 
-/// Looks for a change of the master. Each heartbeat calls it, and nearly always finds none.
+/// Announces a change of the master, if there is one. It is called periodically, and nearly always
+/// finds none.
 pub fn watch_master(shared: &Shared) {
     let master = shared.core.live_leader();
     let is_settled = shared.pubsub.announced.lock().watch.is_settled_on(master);
@@ -84,7 +88,7 @@ pub fn watch_master(shared: &Shared) {
     }
 }
 
-/// Acts on a change of the master, if there is one, and returns the status that it has seen.
+/// Acts on a change of the master, if there is one. Returns the status on which it has decided.
 fn announce_master(shared: &Shared) -> Status {
     let mut announced = shared.pubsub.announced.lock();
     // Read the status under the lock, so that events keep their order.
@@ -109,7 +113,8 @@ fn announce_master(shared: &Shared) -> Status {
     status
 }
 
-/// True if a client whose request has found no majority must lose its connection instead.
+/// True if a client whose request has found no majority must lose its connection, instead of
+/// getting the error.
 pub fn must_rediscover(shared: &Shared, client: &ConnectedClient, profile: &Profile) -> bool {
     // The refusal may also come from another group.
     needs_master(shared, client, profile)
@@ -119,7 +124,7 @@ pub fn must_rediscover(shared: &Shared, client: &ConnectedClient, profile: &Prof
 
 /// True if a client may use Sentinel, and cannot work at a node without a master.
 fn needs_master(shared: &Shared, client: &ConnectedClient, profile: &Profile) -> bool {
-    // Eventual sessions need no majority, and no client of Sentinel speaks the line protocol.
+    // Eventual consistency needs no majority, and no client of Sentinel speaks the line protocol.
     let is_spared =
         profile.consistency == Consistency::Eventual || profile.protocol == Protocol::Line;
     !is_spared && shared.pubsub.sentinel_hosts.lock().contains(client.address.ip())

@@ -1,9 +1,11 @@
-//! The snapshot of a backup as an RDB file: for `redis-cli --rdb`, SAVE and the full copy of PSYNC.
+//! `redis-cli --rdb`, SAVE and the full copy of PSYNC need the node's data as an RDB file. This
+//! file encodes a snapshot in that format, on the thread of a backup (`backup_writer.rs`), and
+//! serves the file to a client piece by piece.
 //!
-//! The thread of the backup first finds the oldest format that holds all data, and the file's
-//! length. So a client learns before the first byte that something cannot be written, and never
-//! gets a file that silently lacks it. SAVE writes such data in forms that only NodeSync reads, and
-//! warns: a backup job needs its file.
+//! The thread first finds the oldest RDB version that holds all data, and the file's length. So a
+//! client learns before the first byte that some data cannot be written, and never gets a file that
+//! silently lacks it. SAVE instead writes such data in forms that only NodeSync reads, and warns,
+//! because a backup job needs its file.
 
 use std::fmt::Display;
 use std::io::{self, Write};
@@ -21,7 +23,7 @@ use nodesync_service::library_loss;
 use nodesync_store::Snapshot;
 
 use super::backup;
-use super::backup_writer::{BackupFormat, Meter};
+use super::backup_writer::{BackupFormat, ByteCounter};
 use crate::clients::registry::{BackupState, ConnectedClient};
 use crate::process::dump_file::MARK;
 use crate::state::shared::Shared;
@@ -30,7 +32,8 @@ use crate::version::VERSION;
 const SEVERAL_GROUPS: &str = "this node holds only the keys of its group: nodesync export --form \
     rdb writes all groups, and a replica needs all slots in one group";
 
-/// The answer to [`NodeRequest::Rdb`](nodesync_protocol::NodeRequest::Rdb).
+/// Answers [`NodeRequest::Rdb`](nodesync_protocol::NodeRequest::Rdb) with the next piece of the
+/// file. The first call begins the file.
 pub fn next_piece(shared: &Shared, client: &Arc<ConnectedClient>, content: RdbContent) -> Reply {
     let mut state = client.backup.lock();
     let advanced = advance(shared, mem::take(&mut *state), content);
@@ -39,7 +42,7 @@ pub fn next_piece(shared: &Shared, client: &Arc<ConnectedClient>, content: RdbCo
     reply
 }
 
-/// The client's next state and its reply, which is null while it must wait.
+/// Returns the client's next state and its reply, which is null while the client must wait.
 fn advance(
     shared: &Shared,
     state: BackupState,
@@ -52,9 +55,9 @@ fn advance(
             Some((stream, counted)) => {
                 let numbers = [stream.meta.index, stream.total()];
                 let head = match content {
-                    RdbContent::FullCopy { .. } | RdbContent::BeforeStream { .. } => {
-                        Reply::Array(numbers.map(|it| Reply::Integer(it.cast_signed())).into())
-                    }
+                    RdbContent::FullCopy { .. } | RdbContent::BeforeStream { .. } => Reply::Array(
+                        numbers.map(|number| Reply::Integer(number.cast_signed())).into(),
+                    ),
                     RdbContent::All | RdbContent::Functions => Reply::bulk(&head(stream.total())),
                 };
                 (BackupState::ReadingRdb(Box::new(stream), counted), head)
@@ -63,7 +66,8 @@ fn advance(
         BackupState::ReadingRdb(mut stream, counted) => {
             match stream.next_piece().map_err(failure)? {
                 None => (BackupState::None, Reply::OK),
-                // A replica does not ask again, and must not keep its place among the backups.
+                // A replica does not ask again after the last piece, so free its slot among the
+                // backups now.
                 Some(piece) if stream.is_at_end() => (BackupState::RdbSent, Reply::bulk(&piece)),
                 Some(piece) => {
                     let reply = if piece.is_empty() { Reply::Null } else { Reply::bulk(&piece) };
@@ -85,10 +89,10 @@ fn begin(
     if shared.is_outside() {
         return Err(Reply::Unserved(Rejected::Loading.into()));
     }
-    let purpose = match content {
-        RdbContent::All | RdbContent::BeforeStream { is_shard: false } => Purpose::Client,
-        RdbContent::BeforeStream { is_shard: true } => Purpose::Shard,
-        RdbContent::FullCopy { format, is_valkey } => Purpose::Replica { format, is_valkey },
+    let reader = match content {
+        RdbContent::All | RdbContent::BeforeStream { is_shard: false } => RdbReader::Client,
+        RdbContent::BeforeStream { is_shard: true } => RdbReader::Shard,
+        RdbContent::FullCopy { format, is_valkey } => RdbReader::Replica { format, is_valkey },
         // Every group has all libraries, and they are small.
         RdbContent::Functions => {
             let file = libraries_file(&shared.store.libraries()).expect("a vector takes all bytes");
@@ -96,14 +100,14 @@ fn begin(
             return Ok((BackupState::RdbSent, reply));
         }
     };
-    if !purpose.has_its_slots(shared.store.layout().as_deref()) {
+    if !reader.has_its_slots(shared.store.layout().as_deref()) {
         return Err(Reply::error(format!("ERR {SEVERAL_GROUPS}")));
     }
-    let file = RdbFile::new(purpose);
+    let file = RdbFile::new(reader);
     Ok((BackupState::AwaitingRdb(backup::begin(shared, earlier, file)?), Reply::Null))
 }
 
-/// The line before a file of this length.
+/// The RESP header of a bulk string of this length.
 fn head(len: u64) -> Vec<u8> {
     format!("${len}\r\n").into_bytes()
 }
@@ -116,35 +120,36 @@ fn libraries_file(libraries: &Libraries) -> io::Result<Vec<u8>> {
 
 /// The reader of an RDB file.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub enum Purpose {
+pub enum RdbReader {
     /// A client of SYNC.
     Client,
     /// The dump file of SAVE.
     Save,
-    /// A client of SYNC that asks each group.
+    /// A client of SYNC that asks each group for its own slots.
     Shard,
     /// A replica that reads this format, and may lack all modules.
     Replica { format: Format, is_valkey: bool },
 }
 
-impl Purpose {
+impl RdbReader {
+    /// True if this node's group holds all slots that the reader expects.
     fn has_its_slots(self, layout: Option<&Layout>) -> bool {
         let has_enough =
-            |it: &Layout| self == Purpose::Shard || it.held().len() == usize::from(SLOTS);
+            |layout: &Layout| self == RdbReader::Shard || layout.held().len() == usize::from(SLOTS);
         layout.is_none_or(|layout| layout.ownership == Ownership::Valid && has_enough(layout))
     }
 }
 
-/// A backup in the format of Redis.
+/// A backup in Redis's RDB format.
 pub struct RdbFile {
-    purpose: Purpose,
+    reader: RdbReader,
     format: Format,
     /// One time for all passes, so that they leave out the same expired keys.
     now: UnixTime,
 }
 
-/// The end of one pass over a snapshot.
-enum Encoded {
+/// The result of one pass over a snapshot.
+enum RdbPass {
     /// The file has all data. The warning says what Redis would do with the file of SAVE.
     Whole { warning: Option<String> },
     /// The format cannot hold this data.
@@ -153,23 +158,24 @@ enum Encoded {
 
 impl BackupFormat for RdbFile {
     fn note_snapshot(&self, shared: &Shared) {
-        if self.purpose == Purpose::Save {
+        if self.reader == RdbReader::Save {
             shared.saves.note_snapshot();
         }
     }
 
     fn shortens_log(&self) -> bool {
-        // A replica asks again and again while its copy is refused.
+        // A replica asks again and again while its copy is refused, and must not cause a snapshot
+        // each time.
         !self.is_for_replica()
     }
 
-    fn measure(&mut self, snapshot: &Snapshot, meter: &mut Meter<'_>) -> io::Result<()> {
+    fn measure(&mut self, snapshot: &Snapshot, counter: &mut ByteCounter<'_>) -> io::Result<()> {
         // Slots may have left between the request and the snapshot.
-        if !self.purpose.has_its_slots(snapshot.layout()) {
+        if !self.reader.has_its_slots(snapshot.layout()) {
             return Err(io::Error::other(SEVERAL_GROUPS));
         }
-        while let Encoded::StoppedAt(left_out) = self.encode(snapshot, meter)? {
-            meter.len = 0;
+        while let RdbPass::StoppedAt(left_out) = self.encode(snapshot, counter)? {
+            counter.len = 0;
             self.format = match (&left_out.reason, self.format) {
                 _ if self.is_for_replica() => return Err(io::Error::other(left_out.to_string())),
                 (Reason::FieldExpiries, Format::Redis70) => Format::Redis74,
@@ -187,7 +193,7 @@ impl BackupFormat for RdbFile {
     }
 
     fn write(&self, snapshot: Snapshot, out: &mut dyn Write) -> io::Result<()> {
-        if let Encoded::Whole { warning: Some(warning) } = self.encode(&snapshot, out)? {
+        if let RdbPass::Whole { warning: Some(warning) } = self.encode(&snapshot, out)? {
             log::warn!(target: "NodeSync", "Only NodeSync loads all of the saved file. {warning}");
         }
         Ok(())
@@ -195,26 +201,27 @@ impl BackupFormat for RdbFile {
 }
 
 impl RdbFile {
-    pub fn new(purpose: Purpose) -> RdbFile {
-        let (format, now) = match purpose {
-            // Only the stream removes a replica's keys. By the log's time, a key that this clock
-            // calls expired may still get a write or a longer life.
-            Purpose::Replica { format, .. } => (format, 0),
-            Purpose::Client | Purpose::Shard | Purpose::Save => {
+    pub fn new(reader: RdbReader) -> RdbFile {
+        let (format, now) = match reader {
+            // Leave out no expired key: only the replication stream removes a replica's keys. By
+            // the log's time, a key that this clock calls expired may still get a write or a longer
+            // TTL.
+            RdbReader::Replica { format, .. } => (format, 0),
+            RdbReader::Client | RdbReader::Shard | RdbReader::Save => {
                 (Format::Redis70, wall_micros() / 1000)
             }
         };
-        RdbFile { purpose, format, now: UnixTime(now) }
+        RdbFile { reader, format, now: UnixTime(now) }
     }
 
     fn is_for_replica(&self) -> bool {
-        matches!(self.purpose, Purpose::Replica { .. })
+        matches!(self.reader, RdbReader::Replica { .. })
     }
 
     /// Writes the file, or stops at the first data that the format cannot hold.
-    fn encode(&self, snapshot: &Snapshot, out: &mut dyn Write) -> io::Result<Encoded> {
-        let is_save = self.purpose == Purpose::Save;
-        let stopped = |reason| Ok(Encoded::StoppedAt(LeftOut { key: None, reason }));
+    fn encode(&self, snapshot: &Snapshot, out: &mut dyn Write) -> io::Result<RdbPass> {
+        let is_save = self.reader == RdbReader::Save;
+        let stopped = |reason| Ok(RdbPass::StoppedAt(LeftOut { key: None, reason }));
         // The file stands in for a backup, so it must not lack the types of modules.
         let mut encoder =
             Encoder::new(out, self.format, self.now)?.with_json(true).with_time_series(true);
@@ -224,17 +231,17 @@ impl RdbFile {
         }
         for record in snapshot.sorted_records() {
             if let Some(left_out) = encoder.record(record)? {
-                return Ok(Encoded::StoppedAt(left_out));
+                return Ok(RdbPass::StoppedAt(left_out));
             }
         }
         let refusal = |why: &dyn Display| format!("Redis refuses it: {why}");
         let mut warning = encoder.first_own_value().map(|first| refusal(first));
         let metadata = snapshot.metadata();
         for Library { name, code, .. } in metadata.libraries.iter() {
-            let loss = match self.purpose {
-                Purpose::Client | Purpose::Shard => None,
-                Purpose::Save => library_loss(name.as_bytes(), code, false),
-                Purpose::Replica { is_valkey, .. } => {
+            let loss = match self.reader {
+                RdbReader::Client | RdbReader::Shard => None,
+                RdbReader::Save => library_loss(name.as_bytes(), code, false),
+                RdbReader::Replica { is_valkey, .. } => {
                     library_loss(name.as_bytes(), code, is_valkey)
                 }
             };
@@ -247,19 +254,19 @@ impl RdbFile {
             encoder.library(code)?;
         }
         let catalog = &metadata.catalog;
-        match self.purpose {
+        match self.reader {
             _ if catalog.is_empty() && catalog.dictionaries().is_empty() => {}
             // An index holds no data, so a replica is whole without it.
-            Purpose::Replica { .. } => {}
-            Purpose::Client | Purpose::Shard if catalog.is_empty() => {
+            RdbReader::Replica { .. } => {}
+            RdbReader::Client | RdbReader::Shard if catalog.is_empty() => {
                 return stopped(Reason::OwnType("dictionaries"));
             }
-            Purpose::Client | Purpose::Shard => return stopped(Reason::OwnIndexes),
-            Purpose::Save => {
+            RdbReader::Client | RdbReader::Shard => return stopped(Reason::OwnIndexes),
+            RdbReader::Save => {
                 encoder.catalog(catalog)?;
                 warning.get_or_insert_with(|| "Redis skips its indexes and dictionaries".into());
             }
         }
-        encoder.finish().map(|_| Encoded::Whole { warning })
+        encoder.finish().map(|_| RdbPass::Whole { warning })
     }
 }

@@ -1,5 +1,7 @@
-//! The users of the cluster on this node: closes connections whose users change, makes passwords,
-//! and logs changes of users.
+//! ACL users are replicated in the log, so they can change under a node's open connections, and a
+//! starting node may know outdated users. This file decides when the node's users are current,
+//! closes the connections that a change has deprived of their rights, and logs each change. It also
+//! makes the passwords of ACL GENPASS.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -14,14 +16,15 @@ use nodesync_raft::replica::{RoleName, Status};
 
 use crate::state::shared::Shared;
 
-/// An older change comes from the log of a restarted node, which has reported it before.
-const NEWS_MILLIS: u64 = 60_000;
+/// A change is logged only if it is younger than this. An older change comes from the replay of a
+/// restarted node, which has logged it before.
+const RECENT_MILLIS: u64 = 60_000;
 
-/// The longest time that clients wait for the node's edited password. The group that keeps the
-/// users may be down.
+/// The longest time that clients wait until an edited `--requirepass` has reached the users. The
+/// group that keeps the users may be down.
 const PASSWORD_WAIT_MAX: Duration = Duration::from_secs(5);
 
-/// The most new rules of a user that one line of the log shows.
+/// The most new rules of a user that one log line shows.
 const RULES_SHOWN: usize = 20;
 
 /// ACL GENPASS: a random text of hexadecimal digits.
@@ -47,7 +50,7 @@ impl UserChange<'_> {
     /// `None` if `entry` changes no users, or is old.
     pub fn begin<'a>(shared: &Shared, entry: &'a Entry) -> Option<UserChange<'a>> {
         let Payload::Batch { stamp, proposal } = &entry.payload else { return None };
-        let is_new = || stamp.time.0 + NEWS_MILLIS > wall_micros() / 1000;
+        let is_new = || stamp.time.0 + RECENT_MILLIS > wall_micros() / 1000;
         if !Command::changes_users(&proposal.commands) || !is_new() {
             return None;
         }
@@ -56,7 +59,7 @@ impl UserChange<'_> {
         Some(UserChange { proposal, before })
     }
 
-    /// Logs which user has changed which other one. The length is limited, as for all lines that
+    /// Logs which user has changed which user. The length is limited, as for all log lines that
     /// clients cause.
     pub fn log(&self, shared: &Shared) {
         let after = shared.store.users().get();
@@ -71,10 +74,11 @@ impl UserChange<'_> {
     }
 }
 
-/// The user who makes the change, the changed user, and its new rules. `None` if it is deleted.
-type Change<'a> = (&'a [u8], &'a [u8], Option<Vec<&'a [u8]>>);
+/// The user who makes the change, the changed user, and its new rules. The rules are `None` if the
+/// user is deleted.
+type UserEdit<'a> = (&'a [u8], &'a [u8], Option<Vec<&'a [u8]>>);
 
-fn changes(proposal: &Proposal) -> impl Iterator<Item = Change<'_>> {
+fn changes(proposal: &Proposal) -> impl Iterator<Item = UserEdit<'_>> {
     let commands = Command::decode_all(&proposal.commands).map_while(Result::ok);
     let commands = commands.flat_map(|command| match command {
         Command::Foreign(Foreign { commands, .. }) => {
@@ -96,7 +100,7 @@ fn shown(word: &[u8]) -> String {
     String::from_utf8_lossy(word).escape_debug().to_string()
 }
 
-/// Rules without the digests of passwords.
+/// Describes rules for the log, without the digests of passwords.
 fn describe(rules: &[&[u8]]) -> String {
     let rule = |rule: &&[u8]| match rule.first() {
         Some(b'#' | b'!') => format!("{}(digest)", char::from(rule[0])),
@@ -108,8 +112,8 @@ fn describe(rules: &[&[u8]]) -> String {
     format!("changed: {}{more}", listed.join(" "))
 }
 
-/// Checks whether the node knows the latest users again: those that the cluster had when this node
-/// met the leader.
+/// Checks whether the node knows the latest users again: the users that the cluster had when this
+/// node met the leader.
 fn learn(users: &SharedUsers, status: &Status, applied: Index) {
     // Without a majority, the node continues with the users that it knows.
     let has_met = status.leader.is_some() || !status.quorum;
@@ -126,14 +130,14 @@ fn learn(users: &SharedUsers, status: &Status, applied: Index) {
     }
 }
 
-/// Closes connections whose users have changed. A session that executes commands does that by
-/// itself; this is for those that only wait or listen.
+/// Closes idle connections whose users have changed. A connection that executes commands notices
+/// the change by itself, but one that only waits or listens does not.
 #[derive(Default)]
 pub struct UserWatch {
     revision: u64,
-    /// The number of remaining checks. One is not enough: a session may have subscribed with its
+    /// The number of remaining checks. One is not enough: a connection may have subscribed with its
     /// old rights, and not have registered that yet.
-    looks: u8,
+    checks_left: u8,
     /// The warning about `--requirepass` that applies, and that the log has shown already.
     password_warning: Option<&'static str>,
     /// The time at which the node has caught up, and clients have begun to wait for its password.
@@ -141,7 +145,8 @@ pub struct UserWatch {
 }
 
 impl UserWatch {
-    /// Closes connections whose users have changed. The housekeeping thread calls it.
+    /// Updates whether the users are current, and closes connections whose users have changed. The
+    /// housekeeping thread calls it.
     pub fn look(&mut self, shared: &Shared) {
         let users = shared.store.users();
         let status = shared.core.status();
@@ -154,26 +159,26 @@ impl UserWatch {
         }
         let revision = users.revision();
         if revision != self.revision {
-            (self.revision, self.looks) = (revision, 2);
+            (self.revision, self.checks_left) = (revision, 2);
             self.compare_passwords(shared);
         }
-        if self.looks > 0 {
-            self.looks -= 1;
+        if self.checks_left > 0 {
+            self.checks_left -= 1;
             let (users, clients) = (users.get(), shared.clients.list());
             let ended = clients.iter().filter(|client| client.latest().1.is_ended_by(&users));
             ended.for_each(|client| client.evict());
         }
     }
 
-    /// True while the users may lack an edit of the node's password. Its first clients would get
-    /// `WRONGPASS` for the new password, and could log in by the old one.
+    /// True while the users may lack an edit of the node's password. The node's first clients would
+    /// get `WRONGPASS` for the new password, and could log in with the old one.
     fn awaits_password(&mut self, shared: &Shared, status: &Status) -> bool {
         // Without a majority, the node continues with the users that it knows.
         if !status.quorum {
             return false;
         }
-        // Only the present state shows whether the password is an edit, and a restored cluster
-        // first has to agree on its level.
+        // Only the current state shows whether the password is an edit, and a restored cluster
+        // first has to agree on its feature level.
         let lacks_level = shared.config.password.is_some() && shared.core.awaits_level();
         shared.core.awaited().is_some()
             || (lacks_level || shared.awaits_password())
@@ -192,7 +197,7 @@ impl UserWatch {
     }
 }
 
-/// The disagreement between `default` and the node's password, whose digest is `node`.
+/// The warning if the user `default` disagrees with the node's password, whose digest is `node`.
 fn password_warning(users: &Users, node: [u8; 32]) -> Option<&'static str> {
     if users.is_overridden(Users::DEFAULT, Some(node)) {
         return Some(

@@ -1,6 +1,7 @@
-//! `/events`: a stream of server-sent events. It begins with `state`, this node's view of the
-//! cluster (`report`), and repeats that several times a second. In between it sends elections,
-//! votes and failures as they happen. With `?history=SECONDS`, the node's past comes first.
+//! `/events` keeps the live page up to date without polling, as a stream of server-sent events. The
+//! stream begins with the event `state`, this node's view of the cluster (`report.rs`), and repeats
+//! it several times a second. In between it sends elections, votes and failures as they happen.
+//! With `?history=SECONDS`, the node's past comes first.
 
 use std::io::{self, Write};
 use std::sync::Arc;
@@ -10,7 +11,7 @@ use crossbeam_channel::RecvTimeoutError;
 use nodesync_client::tls::Wire;
 
 use super::request::Request;
-use super::{COMMON, Timed, allow, allowed_origin, report};
+use super::{COMMON_HEADERS, Timed, allow, allowed_origin, report};
 use crate::state::shared::Shared;
 
 /// The interval between two `state` events.
@@ -31,7 +32,7 @@ pub fn stream(
     let origin = allowed_origin(shared, request).map_or(String::new(), |origin| allow(&origin));
     let head = format!(
         "HTTP/1.1 200 OK\r\nContent-Type: text/event-stream\r\nConnection: close\r\n\
-         {COMMON}{origin}\r\n{BEGINNING}"
+         {COMMON_HEADERS}{origin}\r\n{BEGINNING}"
     );
     if request.is_head {
         let (head, _) = head.split_at(head.len() - BEGINNING.len());

@@ -1,4 +1,6 @@
-//! `/livez` and `/readyz`, for probes of containers and load balancers.
+//! Container probes and load balancers need a yes or no: `/livez` tells whether the node runs, and
+//! `/readyz` whether it should get clients. Readiness is derived from the text of INFO, by the
+//! rules in `crate::health`.
 
 use nodesync_base::types::Database;
 
@@ -7,7 +9,7 @@ use crate::health::{self, Condition, ReadyCheck, Report, SECTIONS};
 use crate::server_commands::info::info;
 use crate::state::shared::Shared;
 
-/// The conditions that this node knows of.
+/// The health conditions that this node knows of.
 pub fn conditions(shared: &Shared) -> Vec<Condition> {
     health::conditions(&report(shared))
 }
@@ -23,7 +25,7 @@ pub fn live() -> Response {
 }
 
 /// `/readyz`: 503 if a condition blocks readiness, otherwise 200. With `verbose`, one line for each
-/// check. It names no causes, because it needs no login.
+/// check. The response names no causes, because it needs no login.
 pub fn ready(shared: &Shared, is_verbose: bool) -> Response {
     let conditions = conditions(shared);
     let is_ready = !conditions.iter().any(Condition::blocks_readiness);

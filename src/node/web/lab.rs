@@ -1,10 +1,11 @@
-//! `/lab/…`: the buttons of the live page, on nodes with `--lab yes`. Each button runs `nodesync
-//! cluster` or `nodesync bench` on this machine. So the tool decides what is possible, and it only
-//! touches nodes whose data directories are beside this node's.
+//! On nodes with `--lab yes`, the live page has buttons that kill, pause or cut off nodes, to
+//! demonstrate failures. `/lab/…` serves them. Each button runs `nodesync cluster` or `nodesync
+//! bench` on this machine. So the tool decides what is possible, and it only touches nodes whose
+//! data directories are beside this node's.
 //!
 //! A page of another site could make a browser send such a request. So each request needs the token
-//! that `report` shows, and only pages of members can read that. If a foreign host name leads to
-//! this node (DNS rebinding), `report` does not show the token.
+//! that `report.rs` shows, and only pages of members can read that token. If a foreign host name
+//! leads to this node (DNS rebinding), the report does not show the token.
 
 use std::process::{Command, Stdio};
 use std::sync::OnceLock;
@@ -14,7 +15,7 @@ use super::request::Request;
 use crate::server_commands::info::host_and_port;
 use crate::state::shared::Shared;
 
-/// The duration of the load by the button `Load`.
+/// The duration of the benchmark that the button `Load` starts.
 const LOAD_SECONDS: &str = "10";
 
 /// The token of this process, if the node runs with `--lab yes` and the request names it by an IP
@@ -69,7 +70,7 @@ fn load(shared: &Shared) -> Response {
     run(command)
 }
 
-/// This program as a command. It gets the password by the environment.
+/// A command that runs this program. It gets the node's password through the environment.
 fn tool(shared: &Shared) -> Command {
     let program = std::env::current_exe().unwrap_or_else(|_| "nodesync".into());
     let mut command = Command::new(program);
@@ -79,8 +80,8 @@ fn tool(shared: &Shared) -> Command {
     command
 }
 
-/// Runs a command to its end. The response is its output. After a failure, it is only the last
-/// line, because the page has one line for it.
+/// Runs a command to its end, and responds with its output. After a failure the response is only
+/// the last line, because the page has one line for an error.
 fn run(mut command: Command) -> Response {
     match command.stdin(Stdio::null()).output() {
         Ok(output) if output.status.success() => Response::text("200 OK", output.stdout),

@@ -1,8 +1,8 @@
-//! `/metrics`: figures for Prometheus, in its text format (version 0.0.4).
+//! `/metrics` exports the node's figures for Prometheus, in its text format (version 0.0.4).
 //! docs/reference/metrics.md lists them.
 //!
-//! Most figures are lines of INFO under the names that Prometheus expects. So there is one place
-//! that computes them, and both always agree.
+//! Most figures are lines of INFO under the names that Prometheus expects. So one place computes
+//! them, and INFO and `/metrics` always agree.
 
 use std::fmt::{Display, Write};
 
@@ -23,7 +23,7 @@ const COUNTER: &str = "counter";
 /// description.
 const FIGURES: &str = include_str!("metrics.txt");
 
-/// The upper ends of the buckets for commands: these powers of two, in microseconds.
+/// The upper bounds of the histogram buckets for commands: these powers of two, in microseconds.
 const POWERS: [u32; 11] = [4, 6, 8, 10, 12, 14, 16, 18, 20, 22, 24];
 
 /// The response to `/metrics`.
@@ -31,7 +31,7 @@ pub fn metrics(shared: &Shared) -> Response {
     let info = info::info(shared, &["default".into()], nodesync_base::types::Database::ZERO);
     let report = Report::parse(&info);
     let value = |field| number(report.text(field));
-    let mut page = Page(String::with_capacity(32 << 10));
+    let mut page = MetricsText(String::with_capacity(32 << 10));
     for figure in FIGURES.lines() {
         let mut cells = figure.split('|').map(str::trim);
         let mut cell = || cells.next().unwrap_or_default();
@@ -53,7 +53,7 @@ pub fn metrics(shared: &Shared) -> Response {
     Response::new("200 OK", "text/plain; version=0.0.4; charset=utf-8", page.0)
 }
 
-/// The value of a line of INFO.
+/// The value of a line of INFO as a number. Words such as `yes` and `no` become 1 and 0.
 fn number(text: &str) -> Option<f64> {
     match text {
         "yes" | "ok" | "up" => Some(1.0),
@@ -62,16 +62,17 @@ fn number(text: &str) -> Option<f64> {
     }
 }
 
-struct Page(String);
+/// The text of the response while it is written.
+struct MetricsText(String);
 
-impl Page {
+impl MetricsText {
     fn head(&mut self, name: &str, kind: &str, help: &str) {
         // Writing to a string cannot fail.
         let _ = writeln!(self.0, "# HELP nodesync_{name} {help}");
         let _ = writeln!(self.0, "# TYPE nodesync_{name} {kind}");
     }
 
-    /// A sample, with `labels` such as `peer="5001"`.
+    /// Appends a sample, with `labels` such as `peer="5001"`.
     fn sample(&mut self, name: &str, labels: &str, value: impl Display) {
         let (open, close) = if labels.is_empty() { ("", "") } else { ("{", "}") };
         let _ = writeln!(self.0, "nodesync_{name}{open}{labels}{close} {value}");
@@ -94,8 +95,10 @@ impl Page {
         self.head("ready", GAUGE, "1 if /readyz answers 200.");
         self.sample("ready", "", u8::from(!conditions.iter().any(Condition::blocks_readiness)));
         // A live peer exports its own conditions, so that an alert names the right instance.
-        conditions.retain(|it| {
-            it.node.is_none() || it.node == report.id() || it.kind == ConditionKind::MemberDown
+        conditions.retain(|condition| {
+            condition.node.is_none()
+                || condition.node == report.id()
+                || condition.kind == ConditionKind::MemberDown
         });
         self.head("condition", GAUGE, "1 if the node or its cluster has a condition of this kind.");
         for kind in ConditionKind::ALL {
@@ -104,7 +107,7 @@ impl Page {
             self.sample(
                 "condition",
                 &labels,
-                u8::from(conditions.iter().any(|it| it.kind == *kind)),
+                u8::from(conditions.iter().any(|condition| condition.kind == *kind)),
             );
         }
     }
@@ -153,8 +156,9 @@ impl Page {
 
     fn of_groups(&mut self, shared: &Shared) {
         let groups = groups(shared);
-        // Not `group`: many set-ups give their targets a label of that name.
-        let groups = groups.iter().map(|it| (format!("raft_group=\"{}\"", it.number), it));
+        // The label is not named `group`, because many set-ups give their targets a label of that
+        // name.
+        let groups = groups.iter().map(|group| (format!("raft_group=\"{}\"", group.number), group));
         self.head("group_info", GAUGE, "The node's group, as a label to join with.");
         for (labels, _) in groups.clone().filter(|(_, group)| group.is_own) {
             self.sample("group_info", &labels, 1);

@@ -1,9 +1,10 @@
-//! Pages for browsers, monitoring and health checks, on the port of the clients or on one of their
-//! own (`--http`).
+//! Browsers, Prometheus and health probes speak HTTP. This module is a small HTTP server for them,
+//! on the clients' port or on a separate port (`--http`). This file checks the rights of each
+//! request, and routes it.
 //!
 //! If the first line of a connection is `GET … HTTP/1.x`, the connection moves from its front end
-//! to a thread of the pool, because such requests are rare and short. From then on it only speaks
-//! HTTP: nothing that it sends is a command, except in the frames of `/socket`.
+//! to a thread of the pool, because such requests are rare and short. From then on the connection
+//! only speaks HTTP: nothing that it sends is a command, except in the frames of `/socket`.
 //!
 //! | path | file | content |
 //! |---|---|---|
@@ -20,8 +21,8 @@
 //! responses, because only the pages of members get a CORS header. A session of `/socket` logs in
 //! as any client does, and has the rights of its user.
 //!
-//! A connection that waits for a request uses a thread without having shown any right. So their
-//! number is limited ([`WAITING_MAX`]), and the oldest one is closed for a new one.
+//! A connection that waits for a request uses a thread without having shown any right. So the
+//! number of such connections is limited ([`WAITING_MAX`]), and the oldest is closed for a new one.
 //!
 //! Not supported: all methods but GET and HEAD, and bodies of requests.
 
@@ -59,7 +60,7 @@ pub use receive::Timed;
 use receive::{Arrival, Requests};
 use request::{Refusal, Request};
 
-/// The most connections that are served at a time, without those for health checks.
+/// The most connections that are served at a time, not counting health checks.
 const CONNECTIONS_MAX: usize = 64;
 
 /// The most connections that wait for a request at a time.
@@ -68,7 +69,7 @@ pub const WAITING_MAX: usize = 64;
 /// A connection is closed if its client has taken no byte for this long.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// A response.
+/// An HTTP response.
 struct Response {
     status: &'static str,
     kind: &'static str,
@@ -79,7 +80,7 @@ struct Response {
 
 impl Response {
     fn new(status: &'static str, kind: &'static str, body: impl Into<Vec<u8>>) -> Response {
-        Response { status, kind, body: body.into(), policy: NOTHING }
+        Response { status, kind, body: body.into(), policy: STRICT_POLICY }
     }
 
     fn text(status: &'static str, text: impl Into<Vec<u8>>) -> Response {
@@ -87,7 +88,7 @@ impl Response {
     }
 }
 
-/// Registers a connection that waits for a request. If there are too many, closes the oldest one.
+/// Registers a connection that waits for a request. If too many wait, closes the oldest.
 pub fn waiting(shared: &Shared, socket: &Arc<TcpStream>, address: IpAddr) -> Stranger {
     let place = Place::Socket { stream: Arc::downgrade(socket), tell: false };
     shared.connections.await_http_request(Instant::now(), address, place)
@@ -97,31 +98,32 @@ pub fn waiting(shared: &Shared, socket: &Arc<TcpStream>, address: IpAddr) -> Str
 pub fn serve(shared: &Shared, socket: &Arc<TcpStream>, mut tls: Option<Tls>, address: SocketAddr) {
     let timed = Timed::new(socket);
     let wire = Wire::new(&timed, &mut tls);
-    let is_known = !shared.needs_login();
+    let is_authorized = !shared.needs_login();
     let (waiting, connection) = (None, None);
-    let mut visitor = Visitor { shared, wire, socket, address, is_known, waiting, connection };
+    let mut http =
+        HttpConnection { shared, wire, socket, address, is_authorized, waiting, connection };
     let ready = socket.set_write_timeout(Some(WRITE_TIMEOUT));
-    let served = ready.and_then(|()| visitor.run());
-    if let Err(error) = served.and_then(|()| visitor.end()) {
+    let served = ready.and_then(|()| http.run());
+    if let Err(error) = served.and_then(|()| http.end()) {
         log::debug!(target: "NodeSync", "Web client {address}: {error}");
     }
 }
 
-/// A connection with the thread that serves it.
-struct Visitor<'a> {
+/// An HTTP connection, on the thread that serves it.
+struct HttpConnection<'a> {
     shared: &'a Shared,
     wire: Wire<'a, Timed<'a>>,
     socket: &'a Arc<TcpStream>,
     address: SocketAddr,
-    /// True if it has shown a password, or needs none.
-    is_known: bool,
-    /// Set while it waits for a request.
+    /// True if the client has shown a password, or needs none.
+    is_authorized: bool,
+    /// Set while the connection waits for a request.
     waiting: Option<Stranger>,
-    /// Set while it is served anything but health checks.
+    /// Set while the connection counts against [`CONNECTIONS_MAX`].
     connection: Option<Connection>,
 }
 
-impl Visitor<'_> {
+impl HttpConnection<'_> {
     fn run(&mut self) -> io::Result<()> {
         let mut requests = Requests::default();
         while !self.shared.stop.is_set() {
@@ -143,8 +145,8 @@ impl Visitor<'_> {
     }
 
     /// Ends the connection gently, because the client may still be sending a refused body. A
-    /// connection that was closed for another one is still in `waiting`, and must not take a place
-    /// again.
+    /// connection that was closed in favour of a newer one is still in `waiting`, and must not take
+    /// a slot again.
     fn end(&mut self) -> io::Result<()> {
         self.connection = None;
         let take_in = || waiting(self.shared, self.socket, self.address.ip());
@@ -156,15 +158,15 @@ impl Visitor<'_> {
     /// Responds to a request. False if the connection ends after it.
     fn respond(&mut self, request: &Request) -> io::Result<bool> {
         let shared = self.shared;
-        // Read the revision before the rights are checked: then a later change of users ends the
-        // stream.
+        // Read the revision before the rights are checked. Then a later change of users ends the
+        // stream of `/events`.
         let users = shared.store.users().revision();
         let response = match request.path.as_str() {
             "/livez" => health::live(),
             "/readyz" => health::ready(shared, request.has("verbose")),
             "/socket" => return socket::serve(self, request).map(|()| false),
             path if let Some(refusal) = self.refuse(path, request) => refusal,
-            _ if !self.takes_place() => {
+            _ if !self.try_admit() => {
                 Response::text("503 Service Unavailable", "too many HTTP connections\n")
             }
             "/" | "/index.html" => page::page(),
@@ -179,7 +181,7 @@ impl Visitor<'_> {
             },
         };
         // Without a password, a client must not keep a thread: it can connect again.
-        let stays = request.keeps_alive && self.is_known;
+        let stays = request.keeps_alive && self.is_authorized;
         self.answer(Some(request), &response, stays)?;
         self.connection = None;
         Ok(stays)
@@ -194,7 +196,7 @@ impl Visitor<'_> {
         match Visit::judge(&self.shared.server_info, login, command, now, &self.address.to_string())
         {
             Visit::Welcome => {
-                self.is_known = true;
+                self.is_authorized = true;
                 return None;
             }
             Visit::Loading => return Some(Response::text("503 Service Unavailable", LOADING)),
@@ -212,8 +214,8 @@ impl Visitor<'_> {
         Some(Response::text("401 Unauthorized", "authentication required\n"))
     }
 
-    /// Counts the connection. False if there are too many.
-    fn takes_place(&mut self) -> bool {
+    /// Counts the connection against [`CONNECTIONS_MAX`]. False if there are too many.
+    fn try_admit(&mut self) -> bool {
         let watchers = &self.shared.core.journal.watchers;
         let connection = self.connection.get_or_insert_with(|| watchers.connect());
         connection.number <= CONNECTIONS_MAX
@@ -229,7 +231,7 @@ impl Visitor<'_> {
         let connection = if stays { "keep-alive" } else { "close" };
         let mut out = format!(
             "HTTP/1.1 {status}\r\nContent-Type: {kind}\r\nContent-Length: {}\r\n\
-             Connection: {connection}\r\nContent-Security-Policy: {policy}\r\n{COMMON}",
+             Connection: {connection}\r\nContent-Security-Policy: {policy}\r\n{COMMON_HEADERS}",
             body.len()
         );
         if status.starts_with("401") {
@@ -250,14 +252,15 @@ impl Visitor<'_> {
     }
 }
 
-/// The text while a node does not know its users.
+/// The response text while a node does not know its users.
 const LOADING: &str = "the node does not know the cluster's users yet\n";
 
 /// Headers of every response.
-const COMMON: &str = "Cache-Control: no-store\r\nX-Content-Type-Options: nosniff\r\n";
+const COMMON_HEADERS: &str = "Cache-Control: no-store\r\nX-Content-Type-Options: nosniff\r\n";
 
-/// The policy of every response but the page: it runs no script, and no other site can embed it.
-const NOTHING: &str = "default-src 'none'; frame-ancestors 'none'";
+/// The Content Security Policy of every response but the live page: no script runs, and no other
+/// site can embed the response.
+const STRICT_POLICY: &str = "default-src 'none'; frame-ancestors 'none'";
 
 /// The headers that let the page of another member read a response.
 fn allow(origin: &str) -> String {

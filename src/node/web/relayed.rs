@@ -1,8 +1,10 @@
-//! A client whose bytes another thread relays: the session of a live page (`socket.rs`).
+//! The live page sends Redis commands over a WebSocket (`socket.rs`), which the node's event loops
+//! do not speak. So another thread unwraps the frames, and relays the bytes through a pair of local
+//! sockets. This file creates that pair, and registers its far end as a client.
 //!
-//! A loop serves it through a pair of local sockets, as it serves any other client. So login,
-//! rights, limits, waits and messages need no second implementation, and the loops pay nothing for
-//! a protocol that few clients speak.
+//! An event loop serves the far end as it serves any other client. So login, rights, limits, waits
+//! and messages need no second implementation, and the loops pay nothing for a protocol that few
+//! clients speak.
 
 use std::io;
 use std::net::{SocketAddr, TcpStream};
@@ -16,29 +18,30 @@ use crate::clients::registry::ConnectedClient;
 use crate::state::admission::admit;
 use crate::state::shared::Shared;
 
-/// The relay's end of a session. Dropping it ends the session.
+/// The relay's end of the socket pair. Dropping it closes the client's connection.
 pub struct Relayed {
     /// Takes requests and gives replies. It never blocks.
     pub stream: UnixStream,
     /// `None` if there are too many clients. Then `stream` has the refusal, and ends.
     client: Option<Arc<ConnectedClient>>,
-    /// True if the session was logged in without a password.
+    /// True if the client was logged in without a password.
     pub began_open: bool,
     /// Each end of the pair takes a descriptor, so each counts as a connection.
     _counted: Counted,
 }
 
 impl Relayed {
-    /// Begins a session for the client at the other end of `socket`.
+    /// Registers a client for the browser at the other end of `socket`.
     ///
     /// # Errors
-    /// The system has no descriptors for it.
+    /// The system has no descriptors for the socket pair.
     pub fn begin(shared: &Shared, socket: &TcpStream, address: SocketAddr) -> io::Result<Relayed> {
         let (stream, mut far) = UnixStream::pair()?;
         stream.set_nonblocking(true)?;
         far.set_nonblocking(true)?;
         let _counted = shared.clients.connect();
-        // A browser presents its certificate on behalf of any site, so that is no login here.
+        // A browser presents its certificate on behalf of any site, so a certificate is no login
+        // here.
         let Some((client, driver)) = admit(shared, socket.as_fd(), &mut far, address, None) else {
             return Ok(Relayed { stream, client: None, began_open: false, _counted });
         };
@@ -55,7 +58,7 @@ impl Relayed {
         Ok(Relayed { stream, client: Some(client), began_open, _counted })
     }
 
-    /// True if the session was logged in at its latest wait.
+    /// True if the client was logged in when its connection last waited.
     pub fn is_authenticated(&self) -> bool {
         self.client.as_ref().is_some_and(|client| client.latest().1.is_authenticated)
     }

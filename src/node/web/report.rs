@@ -1,5 +1,5 @@
-//! `/api/status`, and the events `state` and `history` of `/events`: this node's view of the
-//! cluster as JSON.
+//! The live page and scripts need this node's view of the cluster as JSON. This file builds it, for
+//! `/api/status` and for the events `state` and `history` of `/events`.
 //!
 //! Sums count from the start of the process. The difference of two views gives the rates.
 
@@ -47,7 +47,8 @@ pub fn history(shared: &Shared, seconds: u64) -> String {
 }
 
 fn past_view(moment: &Moment, before: Option<&Moment>, at_ms: u64) -> Value {
-    // Whole histograms would be most of the history's bytes, so a moment has only their changes.
+    // Whole histograms would be most of the history's bytes, so a moment has only the changes of
+    // each histogram.
     let times = |of: fn(&Moment) -> &Distribution| {
         let now = of(moment);
         let changes = now.changes_since(&before.map(of).cloned().unwrap_or_default());
@@ -116,7 +117,7 @@ fn peers(shared: &Shared, status: &Status) -> Value {
         .collect()
 }
 
-/// The bounds of memory and disk. `maxdisk` is among the figures of tiering.
+/// The limits of memory and disk. `maxdisk` is among the figures of tiering.
 fn limits(shared: &Shared, status: &Status) -> Value {
     json!({
         "maxmemory": shared.server_info.config.read(setting::MAXMEMORY),
@@ -124,7 +125,7 @@ fn limits(shared: &Shared, status: &Status) -> Value {
     })
 }
 
-/// This node's view.
+/// This node's current view of the cluster.
 pub fn view(shared: &Shared, request: &Request) -> Value {
     let status = shared.core.status();
     let stats = shared.store.stats();
@@ -134,7 +135,8 @@ pub fn view(shared: &Shared, request: &Request) -> Value {
     let tiering = tiering::figures(shared, &status).into_iter();
     let tiering = tiering.map(|(name, value)| (name.to_owned(), Value::from(value)));
     let founding = shared.core.greeting().founding;
-    let archive_lag = shared.archive.as_ref().map(|it| archive::lag(shared, &it.progress.lock()));
+    let archive_lag =
+        shared.archive.as_ref().map(|archive| archive::lag(shared, &archive.progress.lock()));
     let report = health::report(shared);
     let mut view = json!({
         "at_ms": wall_micros() / 1000,

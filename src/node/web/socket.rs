@@ -1,8 +1,10 @@
-//! `/socket`: a WebSocket (RFC 6455) that carries the session of the live page. The session is that
-//! of an ordinary client, so there is no second interface to the data.
+//! The live page reads and writes data through `/socket`, a WebSocket (RFC 6455). The socket
+//! carries a *session*: the commands and replies of an ordinary client, so there is no second
+//! interface to the data.
 //!
 //! A browser lets every site open a WebSocket to any address, and sends the passwords that it knows
-//! for that address. So this file decides who gets a session; `relay` then moves its bytes.
+//! for that address. So this file decides who gets a session. `relay.rs` then moves the session's
+//! bytes.
 
 use std::io::{self, Write};
 
@@ -16,7 +18,7 @@ use sha1::{Digest, Sha1};
 
 use super::relayed::Relayed;
 use super::request::Request;
-use super::{LOADING, Response, Visitor, relay, waiting};
+use super::{HttpConnection, LOADING, Response, relay, waiting};
 use crate::config::Http;
 use crate::server_commands::info::host_and_port;
 use crate::state::shared::Shared;
@@ -25,37 +27,38 @@ use crate::state::shared::Shared;
 const KEY_SUFFIX: &str = "258EAFA5-E914-47DA-95CA-C5AB0DC85B11";
 
 /// Serves a session until either side ends it, or refuses it.
-pub fn serve(visitor: &mut Visitor<'_>, request: &Request) -> io::Result<()> {
-    let (shared, socket) = (visitor.shared, visitor.socket);
-    let key = match check(shared, request, visitor.wire.tls.is_some()) {
+pub fn serve(http: &mut HttpConnection<'_>, request: &Request) -> io::Result<()> {
+    let (shared, socket) = (http.shared, http.socket);
+    let key = match check(shared, request, http.wire.tls.is_some()) {
         Ok(key) => key,
-        Err(refusal) => return visitor.answer(Some(request), &refusal, false),
+        Err(refusal) => return http.answer(Some(request), &refusal, false),
     };
     let session = Relayed::begin(shared, socket, socket.peer_addr()?)?;
     // The users may have changed since the check.
     if let Some(refusal) = needs_password(shared, request).filter(|_| session.began_open) {
-        return visitor.answer(Some(request), &refusal, false);
+        return http.answer(Some(request), &refusal, false);
     }
     let accept = BASE64_STANDARD.encode(Sha1::digest(format!("{key}{KEY_SUFFIX}")));
     let head = format!(
         "HTTP/1.1 101 Switching Protocols\r\nUpgrade: websocket\r\nConnection: Upgrade\r\n\
          Sec-WebSocket-Accept: {accept}\r\n\r\n"
     );
-    // Until its login, a session has the time and the place of a visitor that waits.
-    let stranger = (!session.began_open).then(|| waiting(shared, socket, visitor.address.ip()));
-    visitor.wire.write_all(head.as_bytes())?;
-    visitor.wire.flush()?;
+    // Until its login, a session has the time limit and the slot of an HTTP connection that waits
+    // for a request.
+    let stranger = (!session.began_open).then(|| waiting(shared, socket, http.address.ip()));
+    http.wire.write_all(head.as_bytes())?;
+    http.wire.flush()?;
     socket.set_nonblocking(true)?;
-    let wire = Wire { socket: &**socket, tls: visitor.wire.tls.as_deref_mut() };
-    visitor.waiting = stranger;
-    relay::run(wire, &session, hello(request), &mut visitor.waiting)?;
+    let wire = Wire { socket: &**socket, tls: http.wire.tls.as_deref_mut() };
+    http.waiting = stranger;
+    relay::run(wire, &session, hello(request), &mut http.waiting)?;
     socket.set_nonblocking(false)
 }
 
 /// The key of the handshake, if this request may have a session.
 fn check<'a>(shared: &Shared, request: &'a Request, has_tls: bool) -> Result<&'a str, Response> {
-    // These refusals come first: a script cannot read why a handshake has failed, so the page asks
-    // again by a plain request.
+    // These refusals come first: JavaScript cannot read why a handshake has failed, so the page
+    // asks again with a plain request.
     match Visit::without_login(&shared.server_info) {
         Visit::Loading => return Err(Response::text("503 Service Unavailable", LOADING)),
         Visit::Unknown => {}
@@ -65,7 +68,7 @@ fn check<'a>(shared: &Shared, request: &'a Request, has_tls: bool) -> Result<&'a
         return Err(Response::text("400 Bad Request", "this path needs a WebSocket, version 13\n"));
     };
     // A page in clear text may have been changed on its way, so it gets no session with TLS. The
-    // opposite is a proxy that ends TLS.
+    // opposite case is allowed: it is a proxy that terminates TLS.
     let origin = request.origin.as_deref().unwrap_or_default();
     let clear = origin.strip_prefix("http://").filter(|_| !has_tls);
     let site = origin.strip_prefix("https://").or(clear);
@@ -90,8 +93,8 @@ fn needs_password(shared: &Shared, request: &Request) -> Option<Response> {
     Some(Response::text("403 Forbidden", text))
 }
 
-/// The first request of every session. It has the login that the browser has sent, so that the user
-/// logs in once. The page gets the reply.
+/// Encodes HELLO, the first request of every session. It has the login that the browser has sent,
+/// so that the user logs in only once. The page gets the reply.
 fn hello(request: &Request) -> Vec<u8> {
     let mut words: Vec<&[u8]> = vec![b"HELLO", b"3", b"SETNAME", b"live-page"];
     if let Some((name, password)) = &request.login {

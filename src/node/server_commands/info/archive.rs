@@ -1,4 +1,5 @@
-//! The fields of INFO about the archive.
+//! The `archive_` fields of INFO. They tell an operator whether the archive, the continuous copy of
+//! the log and its snapshots, is up to date and can be restored.
 
 use std::time::Duration;
 
@@ -6,7 +7,7 @@ use super::line;
 use crate::state::archive::{Archive, ArchiveProgress};
 use crate::state::shared::Shared;
 
-/// Appends the fields.
+/// Appends the `archive_` fields.
 pub(super) fn fields(out: &mut String, shared: &Shared, archive: &Archive) {
     let progress = archive.progress.lock().clone();
     let (head, snapshot) = (progress.head, progress.snapshots.newest);
@@ -24,7 +25,8 @@ pub(super) fn fields(out: &mut String, shared: &Shared, archive: &Archive) {
     line(out, "archive_gap_time", progress.gap_time().map_or(0, |time| time.0 / 1000));
 }
 
-/// The time since the archive was last known to be complete; before that, since the start.
+/// The time since the archive was last known to be complete. If it never was, the time since the
+/// node's start.
 pub fn lag(shared: &Shared, progress: &ArchiveProgress) -> Duration {
     match progress.current_until.0 {
         0 => shared.boot.uptime(),

@@ -1,4 +1,7 @@
-//! The groups of the cluster, as this node knows them: SLOTS LIST, and a section of INFO.
+//! A cluster may have several Raft groups, each of which owns some hash slots. A node knows the
+//! other groups only from its log's layout and from the descriptions that they gossip. This file
+//! merges both into a [`GroupView`] for each group, and shows the views as SLOTS LIST and as the
+//! section Groups of INFO.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -16,11 +19,11 @@ use crate::state::shared::Shared;
 /// A group that has not described itself for this long counts as silent.
 const SILENCE: Duration = Duration::from_secs(2);
 
-/// A prepared transaction counts as in doubt after this many milliseconds. The death of its
+/// A prepared transaction counts as in doubt after this many milliseconds. The crash of its
 /// coordinator, or of a leader, delays its end by less.
 const DOUBT_MS: u64 = 2_000;
 
-/// One group.
+/// One group, as this node knows it.
 #[derive(Clone, Debug, Default)]
 pub struct GroupView {
     pub number: GroupId,
@@ -28,7 +31,7 @@ pub struct GroupView {
     /// `serving`, `silent`, `leaderless`, `unconfirmed`, `replaced` or `removed`.
     pub state: &'static str,
     pub slots: SlotSet,
-    /// The latest epoch of its slots.
+    /// The latest epoch of the group's slots.
     pub epoch: u64,
     pub keys: u64,
     /// The last entry that the describing member had applied.
@@ -40,15 +43,16 @@ pub struct GroupView {
     /// The members that the others do not hear.
     pub away: Vec<NodeId>,
     pub roster: Roster,
-    /// The slots that it has yet to give away, and their destination.
+    /// The slots that the group has yet to give away, and their destination.
     pub moving: Option<(SlotSet, GroupId)>,
-    /// The rate of that move and its time left, while its copy is under way.
+    /// The rate and the remaining time of that move, while its copy is under way.
     pub progress: Option<MoveProgress>,
-    /// What that move waits for, or why the latest one has ended early.
+    /// The event that the move waits for, or why the latest move has ended early.
     pub note: String,
 }
 
-/// All groups, ascending. Empty while a new group has not entered its cluster.
+/// All groups, in ascending order. Empty while this node's group is new and has not entered its
+/// cluster.
 pub fn groups(shared: &Shared) -> Vec<GroupView> {
     let facts = facts(shared);
     let mut own = GroupView {
@@ -69,17 +73,19 @@ pub fn groups(shared: &Shared) -> Vec<GroupView> {
     };
     let picture = shared.groups.picture.lock().clone();
     let report = picture.as_ref().map_or(&layout.owners, |picture| &picture.owners);
-    // The source gives slots before this group owns them. Tools wait for the latter.
+    // The source of a move gives slots away before this group owns them. Tools wait for the
+    // ownership, so only this group's own log may show it.
     let owners = layout.owners.zip(report, |logged, report| {
         if report.group == layout.own { logged } else { logged.later(report) }
     });
     own.follow(&layout, picture.as_ref().map_or("", |picture| &picture.waits_for));
     let other = |number: GroupId, group: &Group| {
         let members = group.members.clone();
-        let roster = picture.as_ref().and_then(|it| it.rosters.get(&number)).cloned();
+        let roster = picture.as_ref().and_then(|picture| picture.rosters.get(&number)).cloned();
         let roster = roster.unwrap_or_default();
         let mut view = GroupView { state: "silent", members, roster, ..GroupView::default() };
-        if let Some((at, heard)) = picture.as_ref().and_then(|it| it.others.get(&number)) {
+        if let Some((at, heard)) = picture.as_ref().and_then(|picture| picture.others.get(&number))
+        {
             (view.keys, view.applied, view.leader) =
                 (heard.keys, heard.report.applied, heard.leader);
             (view.members, view.away) = (heard.report.group.members.clone(), heard.away.clone());
@@ -95,7 +101,7 @@ pub fn groups(shared: &Shared) -> Vec<GroupView> {
         let view = if number == layout.own { own.clone() } else { other(number, group) };
         let owned = owners.runs().filter(|(_, owner)| owner.group == number);
         let epoch = owned.map(|(_, owner)| owner.epoch).max().unwrap_or(0);
-        let progress = picture.as_ref().and_then(|it| it.moves.get(&number).copied());
+        let progress = picture.as_ref().and_then(|picture| picture.moves.get(&number).copied());
         let progress = progress.filter(|_| view.moving.is_some() && view.state == "serving");
         GroupView {
             number,
@@ -109,7 +115,7 @@ pub fn groups(shared: &Shared) -> Vec<GroupView> {
 }
 
 impl GroupView {
-    /// Takes in what the group's own log says.
+    /// Takes the state and the current move from the group's own layout.
     fn follow(&mut self, layout: &Layout, waits_for: &str) {
         self.state = state(&layout.ownership, self.leader);
         self.moving = layout.order.map(|order| (layout.ordered(), order.to));
@@ -130,17 +136,19 @@ fn state(ownership: &Ownership, leader: Option<NodeId>) -> &'static str {
     }
 }
 
-/// The decider of each transaction that is in doubt in this node's group.
+/// The deciding group of each transaction that is in doubt in this node's group.
 pub fn doubts(shared: &Shared) -> Vec<GroupId> {
     let now = shared.store.time().max(shared.core.time());
     shared.store.groups.locks.deciders_awaited_since(UnixTime(now.0.saturating_sub(DOUBT_MS)))
 }
 
-/// SLOTS LIST
+/// SLOTS LIST: a map for each group.
 pub fn list(shared: &Shared) -> Reply {
     let texts = |texts: Vec<String>| Reply::Array(texts.into_iter().map(Reply::text).collect());
     let ranges = |slots: &SlotSet| texts(slots.ranges().map(|it| it.to_string()).collect());
-    let figure = |it: Option<u64>| it.map_or(Reply::Null, |it| Reply::Integer(it.cast_signed()));
+    let figure = |figure: Option<u64>| {
+        figure.map_or(Reply::Null, |figure| Reply::Integer(figure.cast_signed()))
+    };
     let row = |group: GroupView| {
         let members = group.members.iter().map(|(id, address)| format!("{id}={address}"));
         let (moving, to) = group.moving.unzip();
@@ -167,7 +175,8 @@ pub fn section(shared: &Shared, _: &Status, out: &mut String) {
     let groups = groups(shared);
     let own = groups.iter().find(|group| group.is_own).cloned().unwrap_or_default();
     line(out, "group_id", own.number);
-    let is_removed = shared.store.layout().is_some_and(|it| it.ownership == Ownership::Removed);
+    let is_removed =
+        shared.store.layout().is_some_and(|layout| layout.ownership == Ownership::Removed);
     line(out, "group_removed", yes_or_no(is_removed));
     line(out, "groups_known", groups.len());
     line(out, "groups_serving", groups.iter().filter(|group| group.state == "serving").count());
@@ -177,7 +186,8 @@ pub fn section(shared: &Shared, _: &Status, out: &mut String) {
     line(out, "move_seconds_left", own.progress.map_or(-1, |it| it.seconds_left.cast_signed()));
     transactions(shared, out);
     let figure = |figure: Option<u64>| figure.map_or("none".into(), |figure| figure.to_string());
-    // Clients split such a line at each `,` and `=`. So no value has one, and lists have blanks.
+    // Clients split such a line at each `,` and `=`. So no value contains either, and lists are
+    // separated by blanks.
     let ranges = |slots: &SlotSet| slots.ranges().map(|it| it.to_string()).collect::<Vec<_>>();
     let empty = shared.store.groups.restored_empty();
     line(out, "slots_restored_empty", empty.len());
@@ -202,7 +212,8 @@ pub fn section(shared: &Shared, _: &Status, out: &mut String) {
     }
 }
 
-/// The lines on transactions. They name no key: INFO needs fewer rights than SLOWLOG.
+/// Appends the lines on transactions. They name no key, because INFO needs fewer rights than
+/// SLOWLOG.
 fn transactions(shared: &Shared, out: &mut String) {
     let sums = shared.statistics.transactions.sums();
     line(out, "transactions_across_groups", sums.across_groups);

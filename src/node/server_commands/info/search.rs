@@ -1,4 +1,5 @@
-//! INFO search: those of RediSearch's fields that have a figure here.
+//! The section Search of INFO. Tools for RediSearch read it, so it has those of RediSearch's fields
+//! for which this node has a figure.
 
 use nodesync_protocol::MODULES;
 use nodesync_raft::replica::Status;
@@ -6,7 +7,7 @@ use nodesync_raft::replica::Status;
 use super::{indexes, line};
 use crate::state::shared::Shared;
 
-/// Fields that show a setting.
+/// The fields that show a setting, each with the name of that setting.
 const SETTINGS: [(&str, &str); 8] = [
     ("search_minimal_term_prefix", "search-min-prefix"),
     ("search_minimal_stem_length", "search-min-stem-len"),
@@ -18,6 +19,7 @@ const SETTINGS: [(&str, &str); 8] = [
     ("search_max_aggregate_results", "search-max-aggregate-results"),
 ];
 
+/// Appends the section Search.
 pub fn section(shared: &Shared, status: &Status, out: &mut String) {
     if let Some(module) = MODULES.iter().find(|module| module.name == "search") {
         let number = module.version_in(&shared.server_info.version);

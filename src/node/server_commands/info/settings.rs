@@ -1,4 +1,5 @@
-//! The fields of INFO about the dump file, and about settings that differ or hide keys.
+//! The fields of INFO's section Persistence that let an operator notice a wrong setting: the state
+//! of the dump file, settings that differ between nodes, and keys that `databases` hides.
 
 use std::sync::atomic::Ordering;
 
@@ -9,7 +10,8 @@ use nodesync_raft::replica::Status;
 use super::{line, yes_or_no};
 use crate::state::shared::Shared;
 
-/// Redis's fields about its RDB file. Without a dump file they describe the node's snapshots.
+/// Appends Redis's fields about its RDB file. Without a dump file they describe the node's
+/// snapshots.
 pub fn saves(shared: &Shared, status: &Status, out: &mut String) {
     let changes = shared.store.counters.changes();
     let saves = shared.saves.status();
@@ -27,9 +29,11 @@ pub fn saves(shared: &Shared, status: &Status, out: &mut String) {
     }
 }
 
-/// The keys in use, the findings of the thread `settings`, and the links that are refused.
+/// Appends the encryption keys in use, the findings of the thread `settings`, and the refused
+/// links.
 pub fn fields(shared: &Shared, out: &mut String) {
-    // Until the node knows its keys, it must not tell `nodesync backup` that there are none.
+    // Until the node knows its encryption keys, it must not tell `nodesync backup` that there are
+    // none.
     let likely = || match shared.store.metadata().encryption() {
         cluster if cluster.is_on() => Encryption::clone(&cluster),
         _ => shared.declarer().encryption,
@@ -37,7 +41,7 @@ pub fn fields(shared: &Shared, out: &mut String) {
     line(out, "encrypt_to", plain(&shared.encryption().unwrap_or_else(likely).to_string()));
     line(out, "settings_declared", yes_or_no(shared.has_declared()));
     shared.settings.for_each_finding(|name, text| line(out, name, plain(text)));
-    // The new names serve as passwords, so no reply has them.
+    // The new names of renamed commands serve as passwords, so no reply shows them.
     let renamed: Vec<&str> = shared.server_info.access.renames.original_names().collect();
     if !renamed.is_empty() {
         line(out, "renamed_commands", renamed.join(","));
@@ -47,7 +51,8 @@ pub fn fields(shared: &Shared, out: &mut String) {
     }
 }
 
-/// The keys in databases that clients cannot select, and the `databases` that shows all keys.
+/// Appends the number of keys in databases that clients cannot select, and the value of `databases`
+/// that would show all keys.
 pub fn hidden_keys(shared: &Shared, out: &mut String) {
     let (mut hidden, mut needed) = (0, 1);
     for (number, database) in Database::all().enumerate() {
@@ -65,9 +70,9 @@ pub fn hidden_keys(shared: &Shared, out: &mut String) {
 
 /// Escapes line breaks, and the `=` at which clients split a value.
 fn plain(text: &str) -> String {
-    let escaped = |it: char| match it {
-        _ if it == '=' || it.is_control() => format!("\\x{:02x}", u32::from(it)),
-        _ => it.into(),
+    let escaped = |letter: char| match letter {
+        _ if letter == '=' || letter.is_control() => format!("\\x{:02x}", u32::from(letter)),
+        _ => letter.into(),
     };
     text.chars().map(escaped).collect()
 }

@@ -1,4 +1,6 @@
-//! The members of the cluster, in the form that clients of Redis Cluster expect.
+//! Clients of Redis Cluster route commands by CLUSTER SLOTS, SHARDS and NODES. This file presents
+//! each Raft group to them as a shard with one master and its replicas. Each shard needs a master
+//! at all times, so without a leader this file picks the member that will serve best.
 
 use std::time::Duration;
 
@@ -11,7 +13,7 @@ use super::groups::{GroupView, groups};
 use super::{address, leader};
 use crate::state::shared::Shared;
 
-/// CLUSTER (Redis).
+/// Answers a subcommand of CLUSTER that describes the topology.
 pub fn answer(shared: &Shared, question: ShardQuery) -> Reply {
     if !shared.config.cluster_enabled {
         return Reply::error("ERR This instance has cluster support disabled");
@@ -22,9 +24,12 @@ pub fn answer(shared: &Shared, question: ShardQuery) -> Reply {
         return Reply::error("LOADING this group has not entered its cluster yet");
     };
     let status = shared.core.status();
-    let shard = |group: &GroupView| match group.is_own {
-        true => own_shard(shared, &status, group, &groups),
-        false => other_shard(group, silent(&status)),
+    let shard = |group: &GroupView| {
+        if group.is_own {
+            own_shard(shared, &status, group, &groups)
+        } else {
+            other_shard(group, silent(&status))
+        }
     };
     let (cluster, shards) = (shared.config.cluster.clone(), groups.iter().map(shard).collect());
     Topology { cluster, own_group: own.number, own: shared.id, shards }.answer(question)
@@ -36,7 +41,7 @@ fn silent(status: &Status) -> Condition {
     if status.quorum { Condition::Fail } else { Condition::Suspected }
 }
 
-/// The members of this node's group, by id.
+/// The members of this node's group, sorted by id.
 pub fn members(shared: &Shared, status: &Status) -> Vec<ShardNode> {
     let peers = status.peers.iter().map(|peer| peer_node(shared, peer, silent(status)));
     let mut nodes: Vec<ShardNode> = peers.chain([own_node(shared, status)]).collect();
@@ -44,7 +49,7 @@ pub fn members(shared: &Shared, status: &Status) -> Vec<ShardNode> {
     nodes
 }
 
-/// This node's group.
+/// This node's group as a shard.
 fn own_shard(shared: &Shared, status: &Status, group: &GroupView, groups: &[GroupView]) -> Shard {
     let nodes = members(shared, status);
     let master = master(shared, status, &nodes, groups);
@@ -60,18 +65,21 @@ fn master(shared: &Shared, status: &Status, nodes: &[ShardNode], groups: &[Group
         nodes.iter().any(|node| node.id == *id && node.condition == Condition::Online)
     };
     // A node that hears a serving group is not cut off, so its silent peers are probably dead.
-    // node-redis connects to every master first: a dead one would keep it from that group, too.
+    // node-redis connects to every master first, so a dead master would keep it from the serving
+    // group too.
     let hears_serving_group = groups.iter().any(|group| !group.is_own && group.state == "serving");
     // During an election this node holds requests for the next leader, and eventual writes need no
-    // majority. In each case it is a better master than the last leader, which is gone.
+    // majority. In each case this node is a better master than the last leader, which is gone.
     if status.quorum || shared.config.consistency == Consistency::Eventual || hears_serving_group {
-        // Clients would stay with a standby, which may be far away.
+        // A standby names a voter instead. Otherwise clients would stay with the standby, which may
+        // be far away.
         let next = nodes.iter().rfind(|node| node.should_lead && serves(&node.id));
         let next = next.filter(|_| status.role == RoleName::Standby).map(|node| node.id);
         return leader(shared).filter(serves).or(next).unwrap_or(shared.id);
     }
-    // This node would answer CLUSTERDOWN. If there is a majority elsewhere, the nodes that this one
-    // hears are hardly a part of it, and its voter with the highest id leads.
+    // This node would answer CLUSTERDOWN. If there is a majority elsewhere, the peers that this
+    // node hears are hardly a part of it. So prefer the silent voter with the highest id, which
+    // would lead.
     let leader = status.leader.filter(serves);
     let rank = |peer: &&PeerStatus| {
         (leader == Some(peer.id), !peer.is_standby, !peer.alive, peer.should_lead(), peer.id)
@@ -79,7 +87,8 @@ fn master(shared: &Shared, status: &Status, nodes: &[ShardNode], groups: &[Group
     status.peers.iter().max_by_key(rank).map_or(shared.id, |peer| peer.id)
 }
 
-/// Another group, by its latest description. `silent` is the condition of a node that is not heard.
+/// Another group as a shard, by its latest description. `silent` is the condition of a node that is
+/// not heard.
 fn other_shard(group: &GroupView, silent: Condition) -> Shard {
     let is_alive = |id: &NodeId| group.state != "silent" && !group.away.contains(id);
     let should_lead = |id: &NodeId| !group.roster.standbys.contains(id);
@@ -101,7 +110,8 @@ fn other_shard(group: &GroupView, silent: Condition) -> Shard {
             should_lead: should_lead(id),
         }
     };
-    // Each range needs a master. Without a leader, the live member with the highest id is the next.
+    // Each slot range needs a master. Without a leader, name the live member with the highest id,
+    // which will lead next.
     let rank = |id: &NodeId| (is_alive(id), group.leader == Some(*id), should_lead(id), *id);
     let master = group.members.iter().map(|(id, _)| *id).max_by_key(rank);
     Shard {

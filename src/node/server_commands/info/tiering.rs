@@ -1,4 +1,5 @@
-//! The figures of tiering and repair, for INFO and the page.
+//! The figures of tiering (values that live only on disk) and of the repair of damaged values. INFO
+//! and the live web page both take them from [`figures`], so the two always agree.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -8,7 +9,7 @@ use nodesync_raft::replica::Status;
 use super::line;
 use crate::state::shared::Shared;
 
-/// Appends the section of INFO.
+/// Appends the section Tiering of INFO.
 pub(super) fn section(shared: &Shared, status: &Status, out: &mut String) {
     for (name, value) in figures(shared, status) {
         line(out, name, value);

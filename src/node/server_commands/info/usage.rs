@@ -1,4 +1,5 @@
-//! The resources of clients and commands: CLIENT LIST, the statistics of commands in INFO, MEMORY.
+//! Reports where a node's time and memory go, in Redis's formats: the lines of CLIENT LIST, the
+//! statistics of commands in INFO, MEMORY STATS and MEMORY DOCTOR.
 
 use nodesync_protocol::{Protocol, Reply, setting};
 use nodesync_raft::replica::Status;
@@ -7,11 +8,11 @@ use super::{human, line};
 use crate::clients::registry::ConnectedClient;
 use crate::state::shared::Shared;
 
-/// MEMORY DOCTOR reports fragmentation if the resident memory exceeds the counted memory by that
-/// divided by this, …
+/// MEMORY DOCTOR reports fragmentation if the resident memory exceeds the counted memory by the
+/// counted memory divided by this, plus [`PROGRAM_BYTES`].
 const FRAGMENTED_PART: u64 = 2;
 
-/// … plus this many bytes, which is more than an empty node takes.
+/// An allowance for the program itself, which is more than an empty node takes.
 const PROGRAM_BYTES: u64 = 48 << 20;
 
 /// A line of CLIENT LIST, with all fields of Redis 7. `tot-mem` includes all buffers. Fields for
@@ -19,7 +20,7 @@ const PROGRAM_BYTES: u64 = 48 << 20;
 pub fn client_line(client: &ConnectedClient, asking: &ConnectedClient) -> String {
     let (active, profile) = client.latest();
     let is_asking = client.id == asking.id;
-    // Any other client has no current request, and this would show its previous one.
+    // Any other client has no current request, and `request_bytes` would show its previous request.
     let request_bytes = if is_asking { profile.request_bytes } else { 0 };
     let resp = if profile.protocol == Protocol::Resp3 { 3 } else { 2 };
     // Some clients of Redis fail on a field that they do not know.
@@ -54,8 +55,8 @@ pub fn client_line(client: &ConnectedClient, asking: &ConnectedClient) -> String
     )
 }
 
-/// As in Redis, but `usec` is the time that clients have waited, including the log and the other
-/// nodes.
+/// Appends the section Commandstats. Unlike in Redis, `usec` is the time that clients have waited,
+/// including the log and the other nodes.
 pub fn command_stats(shared: &Shared, _: &Status, out: &mut String) {
     for (name, usage) in shared.statistics.commands() {
         let average = usage.micros as f64 / usage.calls.max(1) as f64;
@@ -67,12 +68,14 @@ pub fn command_stats(shared: &Shared, _: &Status, out: &mut String) {
     }
 }
 
+/// Appends the section Errorstats.
 pub fn error_stats(shared: &Shared, _: &Status, out: &mut String) {
     for (code, count) in shared.statistics.errors() {
         line(out, &format!("errorstat_{code}"), format!("count={count}"));
     }
 }
 
+/// Appends the section Latencystats.
 pub fn latency_stats(shared: &Shared, _: &Status, out: &mut String) {
     let percents = shared.server_info.config.read(setting::LATENCY_TRACKING_INFO_PERCENTILES);
     for (name, usage) in shared.statistics.commands() {
@@ -87,12 +90,12 @@ pub fn latency_stats(shared: &Shared, _: &Status, out: &mut String) {
     }
 }
 
-/// The long executions by command, also those for the clients of other nodes.
+/// Appends the long executions by command, including those for the clients of other nodes.
 pub fn execution_stats(shared: &Shared, _: &Status, out: &mut String) {
     shared.executions.for_each_field(&mut |name, value| line(out, name, value));
 }
 
-/// The stages of strong writes: see [`crate::monitoring::stages`].
+/// Appends the time that strong writes spend in each of their [stages](crate::monitoring::stages).
 pub fn stage_stats(shared: &Shared, _: &Status, out: &mut String) {
     for (name, times) in shared.core.stages.all() {
         let (count, micros) = times.totals();

@@ -1,6 +1,7 @@
-//! The connection of MIGRATE to its target.
+//! MIGRATE needs a blocking client connection to the server that receives its keys. This file is
+//! that connection.
 //!
-//! The client chooses the time-out, which may be hours. So each wait is cut into short ones, and
+//! The client chooses the time-out, which may be hours. So each wait is cut into short waits, and
 //! ends when the node stops or the client has left.
 
 use std::io::{self, ErrorKind, Read, Write};
@@ -15,10 +16,10 @@ use nodesync_protocol::{Migration, Reply};
 use crate::clients::registry::ConnectedClient;
 use crate::state::shared::Shared;
 
-/// The longest wait for a socket between two looks at the node and the client.
+/// The longest wait for the socket between two checks of the node and the client.
 const SLICE: Duration = Duration::from_millis(100);
 
-/// The longest wait for a connection, which cannot be cut.
+/// The longest wait for `connect`, which cannot be cut into short waits.
 const CONNECT_TIMEOUT_MAX: Duration = Duration::from_secs(5);
 
 /// Requests are gathered up to this length.
@@ -37,8 +38,8 @@ pub fn io_error(activity: &str) -> Reply {
     Reply::error(format!("IOERR error or timeout {activity} to target instance"))
 }
 
-/// A connection to a server.
-pub struct Target<'a> {
+/// A connection to the target server of MIGRATE.
+pub struct TargetConnection<'a> {
     shared: &'a Shared,
     client: &'a ConnectedClient,
     stream: TcpStream,
@@ -49,17 +50,18 @@ pub struct Target<'a> {
     received: Vec<u8>,
 }
 
-impl<'a> Target<'a> {
-    /// Connects, logs in and selects the database. An error is the reply.
+impl<'a> TargetConnection<'a> {
+    /// Connects, logs in and selects the database. An error is the reply for MIGRATE's client.
     pub fn connect(
         shared: &'a Shared,
         client: &'a ConnectedClient,
         migration: &Migration,
-    ) -> Result<Target<'a>, Reply> {
-        let mut target = Target::dial(shared, client, migration).map_err(|error| {
+    ) -> Result<TargetConnection<'a>, Reply> {
+        let mut target = TargetConnection::dial(shared, client, migration).map_err(|error| {
             Reply::error(format!("IOERR error or timeout connecting to the target: {error}"))
         })?;
-        // Each waits for its reply: no key may reach another user or another database.
+        // AUTH and SELECT each wait for their reply, so that no key reaches another user or another
+        // database.
         if !migration.login.is_empty() {
             let login = migration.login.iter().map(Vec::as_slice);
             target.call(&[&b"AUTH"[..]].into_iter().chain(login).collect::<Vec<_>>())?;
@@ -74,7 +76,7 @@ impl<'a> Target<'a> {
         shared: &'a Shared,
         client: &'a ConnectedClient,
         migration: &Migration,
-    ) -> io::Result<Target<'a>> {
+    ) -> io::Result<TargetConnection<'a>> {
         let Migration { host, port, timeout, .. } = migration;
         let mut dialled = Err(ErrorKind::NotFound.into());
         for address in (host.as_str(), *port).to_socket_addrs()? {
@@ -91,7 +93,7 @@ impl<'a> Target<'a> {
         let (tls, unsent, received) =
             (shared.credentials.dial_peer_tls(host)?, Vec::new(), Vec::new());
         let mut target =
-            Target { shared, client, stream, tls, timeout: *timeout, unsent, received };
+            TargetConnection { shared, client, stream, tls, timeout: *timeout, unsent, received };
         target.until_timeout(|wire| wire.shake())?;
         Ok(target)
     }
@@ -102,7 +104,8 @@ impl<'a> Target<'a> {
         self.receive().map_err(|_| io_error("reading"))?.map_err(|text| refusal(&text))
     }
 
-    /// Reads a reply: `OK`, or the text of an error. Any other is no confirmation.
+    /// Reads a reply: `OK`, or the text of an error. Any other reply is an I/O error, because it
+    /// confirms nothing.
     pub fn receive(&mut self) -> io::Result<Result<(), String>> {
         loop {
             if let Some(end) = self.received.iter().position(|byte| *byte == b'\n') {
@@ -145,7 +148,7 @@ impl<'a> Target<'a> {
 }
 
 /// Takes the bytes of requests, which may stay in a buffer until the next flush.
-impl Write for Target<'_> {
+impl Write for TargetConnection<'_> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         if self.unsent.len() >= UNSENT_BYTES {
             self.flush()?;
