@@ -23,7 +23,7 @@
 
 mod cost;
 mod etcd;
-#[path = "../idle.rs"]
+#[path = "../common/idle.rs"]
 mod idle;
 mod load;
 mod processes;

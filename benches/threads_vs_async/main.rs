@@ -13,12 +13,12 @@
 
 #[path = "../../tests/common/mod.rs"]
 mod common;
-#[path = "../idle.rs"]
+#[path = "../common/idle.rs"]
 mod idle;
 mod load;
 mod process;
 mod server;
-#[path = "../sweep.rs"]
+#[path = "../common/sweep.rs"]
 mod sweep;
 mod tables;
 mod twin;

@@ -1,4 +1,5 @@
-//! The client against nodes that answer as a test says. `tests/processes/client.rs` has real ones.
+//! The client against nodes that answer as a test says. `tests/processes/connections/client.rs` has
+//! real ones.
 
 use std::io::{BufRead, BufReader, Write};
 use std::net::{TcpListener, TcpStream};

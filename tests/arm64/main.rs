@@ -11,7 +11,7 @@
 #[path = "../common/mod.rs"]
 mod common;
 #[allow(dead_code, reason = "the tests against Redis use the rest")]
-#[path = "../processes/redis_twin/language.rs"]
+#[path = "../processes/compatibility/redis_twin/language.rs"]
 mod language;
 mod workload;
 

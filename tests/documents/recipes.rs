@@ -28,7 +28,8 @@ pub const SCENARIOS: &str = "tests/documents/recipes";
 /// The blocks that no scenario runs: page, first words and reason.
 const NOT_RUN: &str = "tests/documents/not_run.txt";
 
-/// `tests/processes/sim_command.rs` runs the blocks of this page, and compares their diagrams.
+/// `tests/processes/subcommands/sim_command.rs` runs the blocks of this page, and compares their
+/// diagrams.
 const LESSONS: &str = "docs/internals/lessons.md";
 
 /// The manual's nodes listen on this many ports from [`FIRST_PORT`] on.

@@ -2,7 +2,7 @@
 """Records what a released program stores: `record.py PROGRAM COMMIT`.
 
 It writes COMMIT.data, .jsonl, .replies, .tiered, .results and .log beside this file, from the
-commands in `workload`. `tests/processes/released.rs` describes these files, and reads them.
+commands in `workload`. `tests/processes/compatibility/released.rs` describes these files, and reads them.
 """
 
 import base64

@@ -1,4 +1,5 @@
-//! Shapes in an index. `tests/processes/redis_twin` compares their relations with those of Redis.
+//! Shapes in an index. `tests/processes/compatibility/redis_twin` compares their relations with
+//! those of Redis.
 
 use nodesync_base::codec::ByteForm;
 use nodesync_base::rng::Rng;

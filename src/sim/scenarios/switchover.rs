@@ -1,7 +1,8 @@
 //! Runs of `nodesync migrate` that switch there and back, against the real cluster and a model of
 //! Redis. Commands are delayed and repeated, and runs are killed or suspended at any step.
 //!
-//! The model has only the role of Redis. Real servers test the data (`tests/processes/replicaof`).
+//! The model has only the role of Redis. Real servers test the data
+//! (`tests/processes/compatibility/replicaof`).
 
 use std::collections::BTreeSet;
 

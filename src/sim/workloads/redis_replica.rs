@@ -2,7 +2,8 @@
 //! pieces, its connection breaks at any byte, and it goes on at the same node or at another one.
 //!
 //! It must apply each entry once, whole, and in the order of the log. Real servers test the effect
-//! of the commands (`tests/processes/replicaof/psync.rs`), so the model checks only their keys.
+//! of the commands (`tests/processes/compatibility/replicaof/psync.rs`), so the model checks only
+//! their keys.
 
 use std::collections::BTreeMap;
 use std::fmt;

@@ -9,7 +9,7 @@ use super::disk_full::{SMALL_DISK, fill, insist, is_refused, may_mount};
 use crate::common::client::ask;
 use crate::common::cluster::{Cluster, KillOnDrop};
 use crate::common::{SOON, eventually, shared, skip};
-use crate::health::{condition, wait_until_healthy};
+use crate::monitoring::health::{condition, wait_until_healthy};
 
 /// The smallest size that both programs accept. Few of these bytes are ever written.
 const IMAGE_BYTES: u64 = 300 << 20;

@@ -10,15 +10,15 @@ use std::time::{Duration, Instant};
 
 use nodesync::store::slot::slot_number;
 
-use crate::browser::Browser;
+use crate::backups::flushes::outrun_log;
 use crate::common::client::{Reply, Resp, ask};
 use crate::common::cluster::{Cluster, Node, run_to_end};
 use crate::common::groups::{Groups, UPPER, key_in};
 use crate::common::{SOON, eventually, shared, skip, tool};
-use crate::flushes::outrun_log;
-use crate::health::{condition, wait_until_healthy};
-use crate::key_files::await_level;
-use crate::web::get;
+use crate::monitoring::browser::Browser;
+use crate::monitoring::health::{condition, wait_until_healthy};
+use crate::monitoring::web::get;
+use crate::storage::key_files::await_level;
 
 /// Shell command that mounts a file system of so many megabytes on the directory `$0`, and becomes
 /// the command behind it.

@@ -11,6 +11,7 @@ mod long_values;
 mod maintenance;
 mod members;
 mod password;
+pub mod preload;
 mod ready;
 mod refusals;
 mod slowness;

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant, SystemTime};
 use crate::common::client::{Reply, Resp};
 use crate::common::cluster::Cluster;
 use crate::common::{SOON, eventually, shared};
-use crate::web::get;
+use crate::monitoring::web::get;
 
 #[test]
 fn a_fresh_cluster_is_led_by_the_highest_port_and_read_at_once_on_every_node() {

@@ -10,10 +10,10 @@ use std::time::{Duration, Instant};
 use nodesync::rng::Rng;
 use rustix::process::Signal;
 
+use crate::cluster::preload::{control_syncs, delay_syncs};
 use crate::common::client::ask;
 use crate::common::cluster::{Cluster, KillOnDrop, Node};
 use crate::common::{SOON, eventually, shared, skip, tool};
-use crate::preload::{control_syncs, delay_syncs};
 
 /// The delay of each sync between the faults, as on a network disk.
 const USUAL_SYNC_MS: u64 = 2;

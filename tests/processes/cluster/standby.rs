@@ -6,7 +6,7 @@ use crate::common::cluster::{Cluster, Node, run_to_end};
 use crate::common::counting::{Counter, Counting};
 use crate::common::groups::{Groups, UPPER, key_in};
 use crate::common::{SOON, eventually, shared, tool};
-use crate::damage::take_snapshot;
+use crate::storage::damage::take_snapshot;
 
 /// A voter, and a standby with a higher port and these flags.
 pub fn voter_and_standby(flags: &[&str]) -> Cluster {

@@ -8,13 +8,13 @@ use std::process::Command;
 use nodesync::rng::Rng;
 
 use super::disk_full::{SMALL_DISK, may_mount, with_disk_of};
+use crate::backups::undo::exported;
 use crate::common::client::{Resp, ask};
 use crate::common::cluster::{Cluster, KillOnDrop, Node, patient_client};
 use crate::common::tool::run;
 use crate::common::{SOON, busy, eventually, skip};
-use crate::damage::{VALUE_LEN, value};
-use crate::health::condition;
-use crate::undo::exported;
+use crate::monitoring::health::condition;
+use crate::storage::damage::{VALUE_LEN, value};
 
 const MAXDISK_MB: usize = 64;
 

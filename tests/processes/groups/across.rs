@@ -4,10 +4,10 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::thread;
 
 use super::{Side, ask, assert_error, expect};
-use crate::caches::Cache;
 use crate::common::client::{Reply, Resp};
 use crate::common::groups::{Groups, LOWER, UPPER, key_in};
 use crate::common::{SOON, busy, eventually, shared};
+use crate::connections::caches::Cache;
 
 /// Moves 1 from the key in its first argument to that in its second. It names neither as a key.
 const TRANSFER: &str = "if redis.call('DECR', ARGV[1]) < 0 then redis.call('INCR', ARGV[1]) \

@@ -10,7 +10,7 @@ use rustix::process::Signal;
 use serde_json::Value;
 
 use super::{ask, assert_filled, expect, fill};
-use crate::backup::for_node;
+use crate::backups::backup::for_node;
 use crate::common::client::{Reply, Resp};
 use crate::common::cluster::{Cluster, Node};
 use crate::common::groups::{Groups, LOWER, UPPER, extension_of, key_in, rows};

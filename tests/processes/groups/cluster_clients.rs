@@ -7,7 +7,7 @@ use super::{Side, ask, assert_error, expect, fill, slot_of};
 use crate::common::cluster::run_to_end;
 use crate::common::groups::Groups;
 use crate::common::{cache_python_modules, shared};
-use crate::examples::can_load;
+use crate::connections::examples::can_load;
 
 const FOLDER: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/processes/groups/programs");
 

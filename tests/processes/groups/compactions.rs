@@ -1,11 +1,11 @@
 //! Compaction rules work alike within one group and across two.
 
 use super::{Side, ask, assert_error, expect, slot_of};
-use crate::caches::Cache;
 use crate::common::client::Resp;
 use crate::common::cluster::Cluster;
 use crate::common::groups::Groups;
 use crate::common::shared;
+use crate::connections::caches::Cache;
 
 const START: &str =
     "DEL @s @d @x @y ; TS.CREATE @s ; TS.CREATE @d ; TS.CREATERULE @s @d AGGREGATION sum 10 => +OK";

@@ -1,10 +1,10 @@
 //! Clients that hear of changes: subscribers, caches, and followers of CHANGES.
 
 use super::{Side, ask, expect, slot_of};
-use crate::caches::Cache;
-use crate::changes::changes;
 use crate::common::groups::Groups;
 use crate::common::shared;
+use crate::connections::caches::Cache;
+use crate::data::changes::changes;
 
 #[test]
 fn listeners_hear_publications_of_both_groups_and_moves_of_their_keys() {

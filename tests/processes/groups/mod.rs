@@ -28,6 +28,7 @@ mod scripts;
 mod search;
 mod slow_reads;
 mod suspended_scripts;
+mod tools;
 mod transactions;
 mod users;
 pub mod views;

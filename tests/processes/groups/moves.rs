@@ -1,10 +1,10 @@
 //! A move changes no key: values of all types and sizes, deadlines, and eventual writes stay.
 
 use super::{Side, ask, expect, slot_of};
-use crate::changes::changes;
 use crate::common::client::{Reply, Resp};
 use crate::common::groups::{ALL, Groups, UPPER, key_in};
 use crate::common::{SOON, eventually, shared};
+use crate::data::changes::changes;
 
 /// Commands that make a key of each type, and that read it. All keys share the slot of `{a}`.
 const TYPES: [(&str, &str); 6] = [

@@ -3,11 +3,11 @@
 use rustix::process::Signal;
 
 use super::{ask, assert_error, expect, fill, transaction};
-use crate::browser::Browser;
 use crate::common::cluster::{Cluster, patient_client};
 use crate::common::groups::{Groups, UPPER, extension_of, key_in};
 use crate::common::{SOON, eventually, shared};
-use crate::web::get;
+use crate::monitoring::browser::Browser;
+use crate::monitoring::web::get;
 
 #[test]
 fn page_and_metrics_name_a_dead_group_and_the_other_keys_stay_visible() {

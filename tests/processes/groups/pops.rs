@@ -10,7 +10,7 @@ use crate::common::client::Resp;
 use crate::common::cluster::Node;
 use crate::common::groups::Groups;
 use crate::common::{SOON, eventually, shared};
-use crate::queues::share_jobs;
+use crate::data::queues::share_jobs;
 
 #[test]
 fn blocking_pops_reach_the_other_group_and_follow_their_key() {

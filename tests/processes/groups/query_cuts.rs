@@ -7,7 +7,7 @@ use super::{ask, expect};
 use crate::common::client::Resp;
 use crate::common::groups::Groups;
 use crate::common::shared;
-use crate::search::{CREATE, found};
+use crate::indexes::search::{CREATE, found};
 
 const DOCUMENTS: usize = 6;
 

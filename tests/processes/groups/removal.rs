@@ -3,7 +3,7 @@
 use std::fs;
 
 use super::{ask, assert_error, assert_filled, expect, fill, transaction, wait_for_line};
-use crate::backup::for_node;
+use crate::backups::backup::for_node;
 use crate::common::client::{Reply, Resp};
 use crate::common::cluster::{Cluster, Node};
 use crate::common::groups::{ALL, Groups, extension_of, rows};

@@ -7,10 +7,10 @@ use crate::common::client::{Reply, Resp};
 use crate::common::cluster::Cluster;
 use crate::common::groups::{ALL, Groups, LOWER};
 use crate::common::{long, shared};
-use crate::real_redis::{Program, REDIS};
-use crate::redis_twin::language::{Language, Speaker, Words};
-use crate::redis_twin::twins::Twins;
-use crate::redis_twin::{QUICK_TIMEOUTS, converse, start_redis};
+use crate::compatibility::real_redis::{Program, REDIS};
+use crate::compatibility::redis_twin::language::{Language, Speaker, Words};
+use crate::compatibility::redis_twin::twins::Twins;
+use crate::compatibility::redis_twin::{QUICK_TIMEOUTS, converse, start_redis};
 
 /// Conversations: RESP2, RESP3, and calls from scripts.
 const SEEDS: u64 = 3;

@@ -3,12 +3,12 @@
 use std::fs;
 
 use super::{ask, assert_error, expect, wait_for_line};
-use crate::backup::for_node;
+use crate::backups::backup::for_node;
 use crate::common::cluster::Cluster;
 use crate::common::groups::{ALL, Groups, LOWER, extension_of, key_in, rows};
 use crate::common::tool::run;
 use crate::common::{SOON, eventually, shared};
-use crate::web::get;
+use crate::monitoring::web::get;
 
 #[test]
 fn a_restored_group_serves_only_the_slots_that_have_not_moved_since() {

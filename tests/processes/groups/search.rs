@@ -10,7 +10,7 @@ use crate::common::client::{Reply, Resp};
 use crate::common::cluster::{Cluster, Node, contents};
 use crate::common::groups::{Groups, LOWER, UPPER, extension_of, key_in, rows};
 use crate::common::{SOON, eventually, shared};
-use crate::search::{CREATE, fill, found};
+use crate::indexes::search::{CREATE, fill, found};
 
 #[test]
 fn two_groups_give_the_replies_of_one() {

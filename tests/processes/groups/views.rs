@@ -8,12 +8,12 @@ use std::thread;
 use rustix::process::Signal;
 
 use super::{ask, expect};
-use crate::browser::Browser;
 use crate::common::cluster::Node;
 use crate::common::groups::{Groups, LOWER, UPPER, key_in};
 use crate::common::tool::run;
 use crate::common::{SOON, eventually, shared};
-use crate::web::get;
+use crate::monitoring::browser::Browser;
+use crate::monitoring::web::get;
 
 /// Runs a tool until its output, with one blank between words, has all these parts. Returns its
 /// exit code.

@@ -1,4 +1,4 @@
-// As rounds.py: keeps step with `libraries.rs`. The arguments of a program are nodes.
+// As rounds.py: keeps step with `mod.rs`. The arguments of a program are nodes.
 
 const assert = require("node:assert");
 const { once } = require("node:events");

@@ -1,4 +1,4 @@
-"""How a program of this folder keeps step with `libraries.rs`. Its arguments are nodes."""
+"""How a program of this folder keeps step with `mod.rs`. Its arguments are nodes."""
 
 import os
 import select

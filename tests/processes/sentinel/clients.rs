@@ -18,7 +18,7 @@ use super::access::with_password;
 use super::{await_master, set_links};
 use crate::common::cluster::{Cluster, KillOnDrop};
 use crate::common::{busy, cache_python_modules, eventually};
-use crate::examples::can_load;
+use crate::connections::examples::can_load;
 
 const FOLDER: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/processes/sentinel/programs");
 

@@ -1,4 +1,5 @@
-//! The failures that a real server does not show on demand. `tests/processes/s3.rs` has MinIO.
+//! The failures that a real server does not show on demand. `tests/processes/backups/s3.rs` has
+//! MinIO.
 
 use std::fs;
 use std::io::{BufRead, BufReader, Write};

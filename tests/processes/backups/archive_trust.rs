@@ -1,0 +1,216 @@
+//! Archives that look sound and are not: that of a copy, an outdated one, and one with wrong times.
+
+use std::fs;
+use std::path::Path;
+use std::process::Command;
+
+use nodesync::archive::history::IDLE_MS_MAX;
+use nodesync::archive::{Catalog, Note, StoredHead};
+use nodesync::types::UnixTime;
+
+use crate::backups::undo::{
+    assert_fails, catalogs, exported, now_ms, rfc_3339, wait_until_archived,
+};
+use crate::common::cluster::{Cluster, Node};
+use crate::common::groups::Groups;
+use crate::common::tool::run;
+use crate::common::{SOON, eventually, shared};
+
+fn start(node: &mut Node) {
+    node.start();
+    node.wait_until_ready();
+}
+
+fn await_error(node: &Node, part: &str) {
+    eventually(part, SOON, || node.resp().info("archive_error").find(part));
+}
+
+/// A stopped node with an archive, and a second one with a copy of its directory.
+fn original_and_copy(archive: &str) -> [Cluster; 2] {
+    let mut both = [(); 2].map(|()| Cluster::new(1, &["--id=1", "--archive", archive]));
+    let [original, copy] = both.each_mut().map(|it| &mut it.nodes[0]);
+    start(original);
+    original.resp().set("owner", "production");
+    wait_until_archived(original);
+    original.stop();
+    assert!(
+        Command::new("cp").arg("-a").args([&original.dir, &copy.dir]).status().unwrap().success()
+    );
+    both
+}
+
+#[test]
+fn a_copy_at_another_address_refuses_the_archive_until_the_operator_says_that_it_has_moved() {
+    let (_shared, scratch) = (shared(), tempfile::tempdir().unwrap());
+    let archive = scratch.path().to_str().unwrap();
+    let [_original, mut copy] = original_and_copy(archive);
+    let (copy, before) = (&mut copy.nodes[0], exported(&format!("--archive {archive}")));
+    start(copy);
+    copy.resp().set("owner", "staging");
+    await_error(copy, "copied directory");
+    assert_eq!(exported(&format!("--archive {archive}")), before);
+    assert_eq!(run(&format!("archive verify {archive}")).0, Some(0));
+
+    fs::remove_file(copy.resp().info("archive_error").split_once(": ").unwrap().0).unwrap();
+    wait_until_archived(copy);
+    // Naming the host is no move.
+    copy.stop();
+    copy.flags.push("--advertise=localhost".into());
+    start(copy);
+    wait_until_archived(copy);
+}
+
+#[test]
+fn a_copy_from_before_any_record_of_addresses_is_a_fork() {
+    let (_shared, scratch) = (shared(), tempfile::tempdir().unwrap());
+    let archive = scratch.path().to_str().unwrap();
+    let [mut original, mut copy] = original_and_copy(archive);
+    fs::remove_dir_all(format!(
+        "{archive}/{:016x}/members",
+        catalogs(scratch.path())[0].folder.log
+    ))
+    .unwrap();
+    start(&mut copy.nodes[0]);
+    wait_until_archived(&copy.nodes[0]);
+    start(&mut original.nodes[0]);
+    await_error(&original.nodes[0], "copied directory");
+    assert_fails(&format!("archive verify {archive}"), 65, "notes/fork");
+}
+
+#[test]
+fn a_fork_at_the_same_address_fails_verify_and_needs_confirmation() {
+    let (_shared, scratch) = (shared(), tempfile::tempdir().unwrap());
+    let archive = scratch.path().to_str().unwrap();
+    let [mut original, copy] = original_and_copy(archive);
+    let node = &mut original.nodes[0];
+    let own = std::mem::replace(&mut node.dir, copy.nodes[0].dir.clone());
+    start(node);
+    node.resp().set("owner", "staging");
+    wait_until_archived(node);
+    node.stop();
+    node.dir = own;
+    start(node);
+    await_error(node, "never committed");
+    assert_fails(&format!("archive verify {archive}"), 65, "notes/fork");
+    let restore = format!("restore --archive {archive} 1 --dir {archive}/new");
+    assert_fails(&restore, 2, "add --yes");
+    assert_eq!(run(&format!("{restore} --yes")).0, Some(0));
+}
+
+#[test]
+fn verify_fails_for_a_time_after_the_end_and_at_fails_where_a_clock_was_wrong() {
+    let (_shared, scratch) = (shared(), tempfile::tempdir().unwrap());
+    let archive = scratch.path().to_str().unwrap();
+    let mut cluster = Cluster::start(1, &["--archive", archive]);
+    let times = ["first", "second"].map(|value| {
+        wait_until_archived(&cluster.nodes[0]);
+        let time = now_ms();
+        cluster.nodes[0].resp().set("key", value);
+        time
+    });
+    wait_until_archived(&cluster.nodes[0]);
+    cluster.nodes[0].stop();
+    let verify = |since| format!("archive verify {archive} --since {}", rfc_3339(since));
+    assert_eq!(run(&verify(times[0])).0, Some(0));
+    assert_fails(&verify(now_ms() + 600_000), 1, "before --since");
+
+    // The unit tests of the uploader show that a member writes this note.
+    let note = Note::Clock { wall: UnixTime(times[1] - 2), logged: UnixTime(now_ms()) };
+    let folder = catalogs(scratch.path()).remove(0).folder;
+    folder.store.put(&note.path(folder.log), &mut &b""[..]).unwrap();
+    let [early, late] =
+        times.map(|time| format!("--archive {archive} --at {}", rfc_3339(time - 1)));
+    assert!(!exported(&early).iter().any(|line| line.contains("first")));
+    assert_fails(&format!("export {late} -"), 1, "a clock was wrong");
+}
+
+#[test]
+fn an_idle_group_raises_no_alert_and_cuts_no_write_of_another_one() {
+    let (_shared, scratch) = (shared(), tempfile::tempdir().unwrap());
+    let archive = format!("--archive={}", scratch.path().display());
+    let groups = Groups::halved([1, 1], &[&archive]);
+    let (key, idle) = (groups.key_of(1, "key"), groups.node(2));
+    eventually("a long rest", 3 * SOON, || {
+        let until = idle.info_number("archive_complete_until_ms");
+        (until > 0 && until + 12_000 < now_ms() && idle.info_number("archive_lag_ms") < 5_000)
+            .then_some(())
+    });
+    groups.node(1).resp().set(&key, "wanted");
+    wait_until_archived(groups.node(1));
+    let end = groups.node(1).info_number("archive_last_index") + 1;
+    drop(groups);
+    for point in [String::new(), format!("--before 1:{end}")] {
+        assert!(exported(&format!("{archive} {point}")).iter().any(|line| line.contains("wanted")));
+    }
+}
+
+/// Waits until the last head of each group is idle and 4 s old. Returns a past time after them all.
+fn time_after_idle_heads(archive: &Path) -> u64 {
+    eventually("all groups rest", 2 * SOON, || {
+        let (time, all) = (now_ms() - 3_500, catalogs(archive));
+        let is_resting = |it: &Catalog| it.is_idle && it.head.time.0 + 500 < time;
+        all.iter().all(|it| is_resting(it) && !it.snapshots.is_empty()).then_some(time)
+    })
+}
+
+/// The command succeeds without waiting for a report, and warns about this many groups.
+#[track_caller]
+fn assert_presumes(line: &str, groups: usize) -> String {
+    let (code, lines, errors) = run(line);
+    assert!(code == Some(0) && !errors.contains("waiting"), "{line}: {errors}");
+    assert_eq!(errors.matches("warning: idle at").count(), groups, "{line}: {errors}");
+    lines
+}
+
+#[test]
+fn a_time_just_before_an_idle_node_was_lost_has_its_last_state_and_a_warning() {
+    let (_shared, scratch) = (shared(), tempfile::tempdir().unwrap());
+    let archive = format!("--archive={}", scratch.path().display());
+    let mut cluster = Cluster::start(1, &[&archive]);
+    cluster.nodes[0].resp().set("key", "wanted");
+    wait_until_archived(&cluster.nodes[0]);
+    let time = time_after_idle_heads(scratch.path());
+    cluster.nodes[0].kill();
+    let export = |time| format!("export {archive} --at {} -", rfc_3339(time));
+    assert!(assert_presumes(&export(time), 1).contains("wanted"));
+    let dir = cluster.scratch.path().join("new");
+    assert_presumes(
+        &format!("restore 1 --dir {} {archive} --at @{}", dir.display(), time / 1000 + 1),
+        1,
+    );
+
+    // The folder of the restored cluster makes no choice necessary.
+    let mut catalog = catalogs(scratch.path()).remove(0);
+    let node = &mut cluster.nodes[0];
+    node.dir = dir;
+    node.flags.push("--id=1".into());
+    start(node);
+    wait_until_archived(node);
+    assert!(assert_presumes(&export(time), 1).contains("wanted"));
+    let export = |time| format!("{} --from-cluster {:016x}", export(time), catalog.folder.log);
+    assert!(assert_presumes(&export(catalog.head.time.0), 0).contains("wanted"));
+    assert_fails(&export(now_ms() + 30_000), 1, "history ends");
+    // A group that has missed its next report may have done anything since.
+    catalog.head.time.0 -= IDLE_MS_MAX;
+    let late = StoredHead { head: catalog.head, number: 1_000, is_idle: true };
+    catalog.folder.put_head(&late).unwrap();
+    assert_fails(&export(time), 1, "history ends");
+}
+
+#[test]
+fn a_time_just_before_several_idle_groups_were_lost_has_their_last_states() {
+    let (_shared, scratch) = (shared(), tempfile::tempdir().unwrap());
+    let archive = format!("--archive={}", scratch.path().display());
+    let groups = Groups::halved([1, 1], &[&archive]);
+    for group in [1, 2] {
+        groups.node(group).resp().set(&groups.key_of(group, "key"), "wanted");
+    }
+    groups.nodes().for_each(wait_until_archived);
+    let at = format!("{archive} --at {}", rfc_3339(time_after_idle_heads(scratch.path())));
+    drop(groups);
+    assert_eq!(assert_presumes(&format!("export {at} -"), 2).matches("wanted").count(), 2);
+    let new = tempfile::tempdir().unwrap();
+    let restore = format!("restore 1 {at} --dir {}", new.path().display());
+    assert_presumes(&format!("{restore}/all --groups 1"), 2);
+    assert_presumes(&format!("{restore}/one --single-group 2"), 1);
+}
