@@ -96,9 +96,8 @@
 //!
 //! # Lock order
 //!
-//! CONFIG SET takes its lock (`state/settings.rs`) before all other locks, and a loop takes
-//! the `coalescer` before them. A thread that holds one of the following takes only locks further
-//! down:
+//! CONFIG SET takes its lock (`state/settings.rs`) before all other locks. A loop likewise takes
+//! the `coalescer` first. A thread that holds one of the following takes only locks further down:
 //!
 //! 1. a link's output (`links/link.rs`): only the link's thread waits for it, all others try it;
 //!    or the announced master (`server_commands/sentinel.rs`);
@@ -202,7 +201,7 @@ const FINISH_MAX: Duration = Duration::from_millis(600);
 /// The bound on that wait if commits are slow. `docker stop` kills a process after 10 s.
 const SLOW_FINISH_MAX: Duration = Duration::from_secs(5);
 
-/// The longest time that it then waits for the archive to get the last entries, and for each of the
+/// The longest time that a stop waits for the archive to get the last entries, and for each of the
 /// archive's threads to end.
 const ARCHIVE_WAIT_MAX: Duration = Duration::from_secs(2);
 
@@ -247,7 +246,7 @@ impl Node {
     /// Starts a node on a socket that is bound and listening.
     ///
     /// # Errors
-    /// See [`Node::start`].
+    /// The same errors as for [`Node::start`].
     pub fn start_on(listener: TcpListener, config: Config, stop: Arc<Stop>) -> Result<Node, Fatal> {
         let files = AccessFiles::read(&config)?;
         Node::start_with(listener, config, files, stop)
@@ -256,7 +255,7 @@ impl Node {
     /// Starts a node whose TLS and ACL files have been read already.
     ///
     /// # Errors
-    /// See [`Node::start`].
+    /// The same errors as for [`Node::start`].
     #[doc(hidden)] // For the program and its tools.
     pub fn start_with(
         listener: TcpListener,
@@ -348,8 +347,9 @@ impl Node {
         if !wants_restart {
             return self.end();
         }
-        // So the watchdog keeps running. The end of the threads gets its whole timeout but no more,
-        // because it may hang. So does the way from there to the next start.
+        // During a restart the watchdog keeps running. The end of the threads gets one whole
+        // timeout but no more, because it may hang. The time from there to the next start gets
+        // another one.
         supervisor.feed();
         let ended = self.end();
         supervisor.feed();
@@ -368,10 +368,10 @@ impl Node {
     /// Transfers the leadership and lets current requests finish.
     fn finish(&self) {
         let shared = &self.shared;
-        // Their waits end, and they get their replies.
+        // Blocked clients stop waiting, and get their replies.
         shared.clients.wake();
         if !shared.stop.has_failed() {
-            maintenance::say(shared);
+            maintenance::notify_clients(shared);
         }
         // A leader transfers its leadership (thesis §3.10), so that the others need no time-out.
         shared.core.step([Input::Stop]);

@@ -1,4 +1,6 @@
-//! Client eviction: charges each client for its memory, and closes clients above the limit.
+//! Client eviction. A client that sends huge requests or never reads its replies could fill the
+//! node's memory. So each client has a [`Charge`] that counts its bytes, and the node closes
+//! clients when their sum is above the limit.
 //!
 //! Above `--max-client-memory`, the client with the most memory is closed first, then the next
 //! (Redis: `maxmemory-clients`). For this order, a client counts with all its values, shared or
@@ -6,8 +8,9 @@
 //! process would run out of memory for the replaced values that they keep.
 //!
 //! Closing is the last step. Once the memory is [tight](ClientMemory::is_tight), idle clients free
-//! their buffers, and writers take turns (`read_turns.rs`). The turns bound the memory of their
-//! requests, so no client is closed for that memory.
+//! their buffers. Clients with long requests must then wait for a *turn*: the node reads from only
+//! a few of them at a time (`read_turns.rs`). The turns bound the memory of those requests, so no
+//! client is closed for that memory.
 //!
 //! A client is charged when it waits for its next bytes or for space in its socket, and in a loop
 //! also after a long read. So a short request that is answered at once costs only a comparison.
@@ -26,23 +29,25 @@ use super::memory::ClientMemory;
 use super::read_turns::TurnTicket;
 use super::registry::{Clients, ConnectedClient, SharedReadTurns};
 
-/// A smaller record is counted for each client that shares it, because looking it up would cost too
-/// much.
+/// A record below this size is counted for each client that shares it, because a table of such
+/// records would cost too much.
 const SMALL_BYTES: usize = 4 << 10;
 
-/// The memory of one client. Dropping it frees the whole charge.
+/// The memory that is counted for one client. Dropping it subtracts all of those bytes.
 pub struct Charge {
     memory: Arc<ClientMemory>,
     client: Arc<ConnectedClient>,
+    /// The bytes of the connection's buffers and of its small values.
     own: usize,
     values: HeldValues,
-    /// The working memory of its replies. It ends together with the charge for them: otherwise the
-    /// next long reply would be admitted too early, and take the clients above their limit.
+    /// The working memory of the client's replies. It is released together with their charge.
+    /// Otherwise the next long reply would be admitted too early, and exceed the clients' limit.
     reserved: Reserved,
-    /// The revision of the session for which `values` were found; 0 if all replies are written.
+    /// The connection's revision for which `values` were collected; 0 if all replies are written.
     revision: u64,
     read_turns: Arc<SharedReadTurns>,
-    /// Its place in `read_turns`, with the number of its commands before that request.
+    /// The client's ticket in `read_turns`, and the number of its commands before the request that
+    /// needs the turn.
     turn: Option<(TurnTicket, u64)>,
 }
 
@@ -59,7 +64,7 @@ struct HeldValues {
 }
 
 impl Charge {
-    /// A client without memory yet.
+    /// The charge of a client that holds no memory yet.
     pub fn new(clients: &Clients, client: &Arc<ConnectedClient>) -> Charge {
         let memory = &clients.memory;
         Charge {
@@ -96,9 +101,11 @@ impl Charge {
         self.memory.is_over()
     }
 
-    /// Like [`Charge::update`], for a client that now holds itself up: it sends nothing, does not
-    /// read, or is blocked. Only that ends the turn of a complete request, because its buffer stays
-    /// for as long as the node works on it.
+    /// Updates the memory of a client that makes the node wait: it sends nothing, does not read, or
+    /// is blocked. Returns true if all clients together exceed the limit.
+    ///
+    /// Only this call ends the turn of a complete request, because the request's buffer stays for
+    /// as long as the node works on it.
     #[inline]
     pub fn pause(&mut self, driver: &mut SessionDriver, is_blocked: bool) -> bool {
         let is_over = self.update(driver, is_blocked);
@@ -112,7 +119,8 @@ impl Charge {
         is_over
     }
 
-    /// Like [`Charge::pause`], for a client that has all its replies and waits for bytes.
+    /// Calls [`Charge::pause`] for a client that *rests*: it has all its replies, and the node
+    /// waits for its next bytes. If memory is tight, first frees the client's spare buffers.
     pub fn rest(&mut self, driver: &mut SessionDriver) -> bool {
         if self.memory.is_tight() {
             driver.trim_buffers();
@@ -120,8 +128,8 @@ impl Charge {
         self.pause(driver, false)
     }
 
-    /// The most bytes to read from a client that rests. `None` if it must wait for its turn, whose
-    /// beginning wakes it.
+    /// The most bytes to read from a client that rests. `None` if the client must wait for its
+    /// turn. The client is woken when the turn begins.
     #[inline]
     pub fn read_len_max(&mut self, driver: &mut SessionDriver) -> Option<usize> {
         if self.turn.is_none() && !self.memory.is_tight() {
@@ -133,7 +141,8 @@ impl Charge {
     #[cold]
     fn read_len_in_turn(&mut self, driver: &mut SessionDriver) -> Option<usize> {
         let Some(upload) = driver.upload() else { return Some(usize::MAX) };
-        // A client that pipelines transactions is never between two of them when it is charged.
+        // A client that pipelines transactions is never charged between two of them. So end its
+        // turn here, once it has moved on to the next request.
         if self.turn.as_mut().is_some_and(|(ticket, _)| !ticket.follow(upload)) {
             self.end_turn();
         }
@@ -156,14 +165,14 @@ impl Charge {
         (len_max > 0).then_some(len_max)
     }
 
-    /// True if its request has a turn, or may need one.
+    /// True if the client's request has a turn, or may need one.
     pub fn takes_turn(&self) -> bool {
         self.turn.is_some()
     }
 
-    /// True if the node may read from a client whose runs are in flight.
+    /// True if the node may read more from a client whose earlier commands are still in flight.
     pub fn may_overlap_more(&self, driver: &SessionDriver) -> bool {
-        // Only a client that rests can take a turn, or pass one on.
+        // Only a client that rests can take a turn, or pass its turn on.
         let needs_turn = || driver.upload().is_some_and(|upload| upload.len > READ_BYTES);
         let must_rest = self.takes_turn() || self.memory.is_tight() && needs_turn();
         !must_rest && self.memory.may_overlap_more(driver.own_bytes())
@@ -202,8 +211,9 @@ impl Charge {
         }
     }
 
-    /// Updates the memory of a client that would read ahead. False if its buffer, which may double,
-    /// would take more than half of the free memory: then it must go on with the bytes that it has.
+    /// Updates the memory of a client that wants to read ahead. False if its buffer, which may
+    /// double, would take more than half of the free memory. The client must then go on with the
+    /// bytes that it has.
     pub fn may_read_ahead(&mut self, driver: &mut SessionDriver) -> bool {
         self.update(driver, false);
         let has_memory = self.memory.bytes().saturating_add(2 * self.own) <= self.memory.max();
@@ -234,6 +244,7 @@ fn begin_turns(read_turns: &SharedReadTurns, memory: &ClientMemory) {
     ConnectedClient::wake_all(clients.into_iter());
 }
 
+/// Collects the values in the connection's waiting replies.
 fn held(driver: &SessionDriver) -> HeldValues {
     let (mut held, mut latest) = (HeldValues::default(), 0);
     driver.for_each_held(|value: &Value| {
@@ -262,7 +273,8 @@ fn held(driver: &SessionDriver) -> HeldValues {
 }
 
 impl Clients {
-    /// Passes on the turns of clients that take too long. Call it at each heartbeat.
+    /// Ends the turns of clients that take too long, and begins the next turns. Call it after each
+    /// heartbeat.
     pub fn end_overdue_turns(&self) {
         let received = |client: &Arc<ConnectedClient>| {
             client.rests.load(Ordering::Relaxed).then(|| client.traffic.input())
@@ -280,7 +292,9 @@ impl Clients {
     }
 
     /// If the clients exceed the limit, closes those with the most memory until the others are
-    /// below it. Their memory is freed only when their front ends close them. It counts as freed at
+    /// below the limit.
+    ///
+    /// A client's memory is freed only when its front end closes it. The memory counts as freed at
     /// once, so that no more clients are closed than necessary.
     pub fn evict_excess(&self) {
         self.shrink_to(|| self.memory.max());
@@ -291,14 +305,16 @@ impl Clients {
     /// Returns true if it may have evicted clients.
     pub fn relieve_process(&self) -> bool {
         let (memory, working) = (&self.memory, &self.memory.working);
-        // A full cache is short all the time, and clients that merely take turns may have half of
-        // their limit. Only under `ulimit`, where an allocation can fail, they must give way too.
+        // A node that serves as a full cache is always short of memory, and clients that merely
+        // take turns may have half of their limit. Only under `ulimit`, where an allocation can
+        // fail, are they closed below that half.
         let floor =
             if working.has_address_limit() { memory.tight_bytes() } else { memory.max() / 2 };
         if memory.bytes() <= floor {
             return false;
         }
-        // The pool has found memory for the long requests, even if that has made the process short.
+        // Long requests have reserved working memory, so they are exempt, even if they have made
+        // the process short.
         let admitted = working.used_by(Consumer::Request) / REQUEST_COPIES;
         let others = memory.bytes().saturating_sub(admitted);
         let is_short = others > floor && working.is_short();
@@ -312,7 +328,7 @@ impl Clients {
     /// much. New data takes the place of those values, so no exemption holds once memory is short.
     pub fn check_retained(&self) {
         self.memory.count_retained();
-        // The turns may have ended since.
+        // The turns whose bytes were tolerated may have ended since.
         self.memory.tolerated.store(0, Ordering::Relaxed);
         self.evict_excess();
         let (working, large) = (&self.memory.working, &self.memory.large);
@@ -323,8 +339,8 @@ impl Clients {
         }
     }
 
-    /// Closes all clients that keep a replaced value of at least this size, whatever the limit is.
-    /// Returns true until they have freed it.
+    /// Closes all clients that keep a replaced value of at least `bytes_min`, whatever the limit
+    /// is. Returns true until they have freed those values.
     pub fn evict_retainers(&self, bytes_min: usize) -> bool {
         self.memory.count_retained();
         let retainers = self.memory.large.lock().retainers(bytes_min);
@@ -354,7 +370,7 @@ impl Clients {
             *exempt.entry(client.id).or_insert(0) += bytes;
             tolerated += bytes;
         }
-        // Otherwise each read of a crowd would come here, and visit all clients.
+        // Otherwise, with many waiting uploads, each read would come here and visit all clients.
         memory.tolerated.store(tolerated, Ordering::Relaxed);
         let with_bytes = |client: Arc<ConnectedClient>| {
             (client.memory().saturating_sub(exempt.get(&client.id).copied().unwrap_or(0)), client)
@@ -366,7 +382,7 @@ impl Clients {
         let [leaving, staying]: [usize; 2] =
             [&gone, &clients].map(|clients| clients.iter().map(|(bytes, _)| bytes).sum());
         // The total also has the bytes of a client that has just left the list, or that is being
-        // charged right now. Closing others would not free those.
+        // charged right now. Closing other clients would not free those bytes.
         let mut expected = memory.bytes().saturating_sub(leaving).min(staying);
         // CONFIG SET may have raised the limit meanwhile, and clients may have grown into it.
         let bytes_max = limit();
@@ -423,7 +439,7 @@ mod tests {
         session
     }
 
-    /// A driver whose output holds replies to GETs of these values.
+    /// A connection whose output holds replies to GETs of these values.
     fn reader(values: &[Value]) -> SessionDriver {
         let mut session = session();
         if !values.is_empty() {

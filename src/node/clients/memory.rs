@@ -1,4 +1,4 @@
-//! The memory of this node's clients, and its limit. `eviction.rs` closes clients above it.
+//! Counts the memory that a node's clients hold, so that `eviction.rs` can enforce its limit.
 //!
 //! A client makes the node keep its received bytes, its output, and the values of its waiting
 //! replies. The first two belong to the client alone. A value is shared with the store. But the
@@ -38,6 +38,7 @@ const LOG_INTERVAL: Duration = Duration::from_secs(10);
 pub struct ClientMemory {
     /// The limit in bytes.
     max: AtomicUsize,
+    /// The bytes that belong to single clients: their received bytes and their output.
     own: AtomicUsize,
     /// The bytes of the records in `pins`, of replaced large values, of waiting messages, and of
     /// the node's tables.
@@ -48,7 +49,7 @@ pub struct ClientMemory {
     /// get the same address.
     pins: Mutex<HashMap<(usize, usize), usize, RandomState>>,
     pub(super) large: Mutex<LargeValues>,
-    /// The budget in which the copies in unread replies count.
+    /// The node's working memory, in which the copies of values in unread replies count.
     pub(super) working: Arc<WorkingMemory>,
     /// The bytes above the limit for which no client is closed, because requests take turns.
     pub(super) tolerated: AtomicUsize,
@@ -56,32 +57,33 @@ pub struct ClientMemory {
     /// The number of clients closed since the start because of their memory.
     pub evicted: AtomicU64,
     /// Locked while clients are chosen, so that two threads do not both close some.
-    pub(super) closing: Mutex<Closing>,
+    pub(super) closing: Mutex<UnreportedEvictions>,
 }
 
-/// Closed clients that are not in the log yet.
+/// The evicted clients that the log has not reported yet.
 #[derive(Default)]
-pub(super) struct Closing {
+pub(super) struct UnreportedEvictions {
     clients: usize,
     bytes: usize,
     log_at: Option<Instant>,
 }
 
-/// Memory beside the charges of single clients. It counts once, as long as this value lives.
+/// Memory that clients share, such as a published message. It counts once, until this value is
+/// dropped.
 pub struct Held {
     memory: Arc<ClientMemory>,
     bytes: AtomicUsize,
 }
 
 impl Held {
-    /// Sets its size.
+    /// Changes the counted size.
     pub fn resize(&self, bytes: usize) {
         if self.bytes.load(Ordering::Relaxed) != bytes {
             self.memory.exchange_shared(self.bytes.swap(bytes, Ordering::Relaxed), bytes);
         }
     }
 
-    /// Further memory of the same node.
+    /// Counts further shared memory in the same [`ClientMemory`].
     pub(super) fn hold_more(&self, bytes: usize) -> Held {
         self.memory.hold(bytes)
     }
@@ -94,7 +96,7 @@ impl Drop for Held {
 }
 
 impl ClientMemory {
-    /// Without clients. All clients together may take `max` bytes.
+    /// A count without clients. All clients together may take `max` bytes.
     pub fn new(max: usize, store: Arc<Store>) -> ClientMemory {
         ClientMemory {
             max: AtomicUsize::new(max),
@@ -151,8 +153,10 @@ impl ClientMemory {
         self.max() / TIGHT_PARTS
     }
 
-    /// True if a client with `own` bytes may take requests beside those in flight. Its memory may
-    /// double by that. Half of the limit stays free, so that no client is closed for such requests.
+    /// True if a client with `own` bytes may send more requests while earlier ones are in flight.
+    ///
+    /// That may double its memory. Half of the limit stays free, so that no client is closed for
+    /// such requests.
     pub fn may_overlap_more(&self, own: usize) -> bool {
         self.bytes().saturating_add(2 * own) <= self.max() / 2
     }
@@ -163,7 +167,7 @@ impl ClientMemory {
         Held { memory: Arc::clone(self), bytes: AtomicUsize::new(bytes) }
     }
 
-    /// Replaces such bytes.
+    /// Replaces `old` shared bytes by `new` ones in the count.
     pub fn exchange_shared(&self, old: usize, new: usize) {
         // The sum wraps around, so this subtracts too.
         self.shared.fetch_add(new.wrapping_sub(old), Ordering::Relaxed);
@@ -229,14 +233,14 @@ impl ClientMemory {
     }
 }
 
-impl Closing {
+impl UnreportedEvictions {
     /// Counts a closed client that held `bytes`.
     pub(super) fn add(&mut self, bytes: usize) {
         self.clients += 1;
         self.bytes += bytes;
     }
 
-    /// Logs the closed clients, unless the latest such line is too recent.
+    /// Logs the evicted clients, unless the previous report is too recent.
     pub(super) fn report(&mut self, max: usize) {
         let now = Instant::now();
         if self.clients == 0 || self.log_at.is_some_and(|at| now < at) {
@@ -251,6 +255,9 @@ impl Closing {
             max >> 20,
             LOG_INTERVAL.as_secs()
         );
-        *self = Closing { log_at: Some(now + LOG_INTERVAL), ..Closing::default() };
+        *self = UnreportedEvictions {
+            log_at: Some(now + LOG_INTERVAL),
+            ..UnreportedEvictions::default()
+        };
     }
 }

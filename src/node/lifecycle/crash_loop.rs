@@ -1,5 +1,8 @@
-//! The way out of a crash loop: a node reports the work at which its starts have crashed, and
-//! leaves out its indexes if they may be the cause. `wal/data_dir/start_trace.rs` has the evidence.
+//! Helps a node that crashes at every start, for example because an entry or an index needs too
+//! much memory.
+//!
+//! Each start records the work that it is doing (`wal/data_dir/start_trace.rs`). After repeated
+//! crashes, the node logs that work, and starts without its indexes if they may be the cause.
 //!
 //! A node never skips an entry, because its state would then differ from that of its peers. Nor
 //! does it refuse to start: it cannot tell a crash from a `kill -9`, and may have more memory now.
@@ -14,10 +17,10 @@ use nodesync_raft::wal::Crashes;
 use crate::process::logging;
 use crate::state::shared::Shared;
 
-/// The interval between two checks whether the start is complete.
+/// The interval between two checks for the end of the start.
 const CHECK_INTERVAL: Duration = Duration::from_millis(20);
 
-/// Runs `load`, which reads the snapshot and the log. Reports first if it has crashed before.
+/// Runs `load`, which reads the snapshot and the log. First logs it if loading has crashed before.
 pub fn trace_load<T>(dir: &Path, load: impl FnOnce() -> T) -> T {
     let crashes = Crashes::read(dir);
     if crashes.fails_to_load() {
@@ -37,7 +40,7 @@ pub fn prepare(shared: &Shared) {
     }
     log::error!(target: "FAILURE", "This node {crashes}");
     if crashes.disables_indexes() {
-        // All of them: the named one may only have asked for the last free memory.
+        // Disable all indexes: the one that crashed may only have asked for the last free memory.
         indexes.disable("the node has crashed repeatedly while it started; a restart tries again");
         log::error!(target: "FAILURE", "Starting without indexes. A restart builds them again");
     }
@@ -49,7 +52,7 @@ pub fn prepare(shared: &Shared) {
              no member gets past it, `nodesync recover --before {entry}` cuts the log there"
         );
     }
-    // The next crash may come before the log's thread has had its turn.
+    // The next crash may come before the logging thread has written these lines.
     logging::flush();
 }
 

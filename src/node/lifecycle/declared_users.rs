@@ -1,5 +1,8 @@
-//! The users of `--aclfile` or `--acl-user` at a start. The node refuses all commands until its own
-//! state shows that the cluster has taken them. `types/users/file.rs` decides their effect.
+//! Brings the users of `--aclfile` or `--acl-user` into the cluster when a node starts.
+//!
+//! Users are replicated state, so a node cannot just load its file. It proposes these *declared*
+//! users through the log, and refuses all commands until its own state shows that the cluster has
+//! taken them. `types/users/file.rs` decides their effect.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -15,10 +18,10 @@ use crate::process::atomic_file::replace;
 use crate::server_commands::acl_file;
 use crate::state::shared::Shared;
 
-/// The time between two looks at the state.
+/// The interval between two checks of the applied users.
 const PAUSE: Duration = Duration::from_millis(5);
 
-/// The time between two proposals. A repeated one changes nothing.
+/// The time between two proposals. A repeated proposal changes nothing.
 const RETRY_AFTER: Duration = Duration::from_millis(500);
 
 /// The time between two warnings that the node still waits.
@@ -35,7 +38,7 @@ pub fn declared(config: &Config) -> Result<Option<AclFile>, String> {
         (None, []) => Ok(None),
         (None, users) => {
             let file = parse_acl_file(format!("user {}", users.join("\nuser ")).as_bytes());
-            file.map(Some).map_err(|it| format!("among the `user` lines: {it}"))
+            file.map(Some).map_err(|error| format!("among the `user` lines: {error}"))
         }
     }
 }
@@ -57,8 +60,10 @@ pub fn read(config: &Config) -> Result<Option<AclFile>, String> {
     if !config.level_max.rules().has_acl_files {
         return Err(format!("--aclfile and --acl-user need feature level {}", Level::ACL_FILES));
     }
-    // Redis saves such a line. The settings contradict each other, and neither is the later one.
-    let password = config.password.as_ref().map(|it| Password::new(it.as_bytes()).digest());
+    // Redis saves a `default` line with `nopass`. That line contradicts the password, and nothing
+    // tells which of the two is newer.
+    let password =
+        config.password.as_ref().map(|password| Password::new(password.as_bytes()).digest());
     if file.lacks_waiver(password) {
         return Err("the declared user `default` has `nopass`, so no client would need the \
                     password of --requirepass: remove that user's line, or the password"
@@ -74,15 +79,16 @@ pub fn leaves_password(config: &Config, file: Option<&AclFile>) -> bool {
         && file.is_none_or(|file| !file.rules.contains_key(Users::DEFAULT))
 }
 
-/// Makes all sessions refuse commands until [`run`] ends. Call it before the first connection.
+/// Makes all connections refuse commands until [`run`] ends. Call it before the first connection.
 pub fn hold_back_clients(access: &mut Access) {
     access.has_declared_users = true;
     access.users.set_awaits_file(true);
-    // The replay of the log passes through the node's earlier files, and one may equal this one.
+    // The replay of the log passes through the node's earlier files, and one of them may equal the
+    // present file.
     access.users.wait_for(Index::MAX);
 }
 
-/// Presents the file to the cluster, unless it is the node's previous one. Then lets clients in.
+/// Proposes the file, unless the cluster has it from this node already. Then lets clients in.
 pub fn run(shared: &Shared, file: &AclFile) {
     let (users, node) = (shared.store.users(), shared.boot.incarnation());
     let load = LoadUsers { node, usage: AclFileUse::Start, file: file.clone() };
@@ -115,7 +121,7 @@ pub fn run(shared: &Shared, file: &AclFile) {
         }
     }
     if !has_lines {
-        // If it stays, the next start presents the same file, which changes nothing.
+        // If the mark stays, the next start proposes the same file, which changes nothing.
         let _ = std::fs::remove_file(mark);
     }
     if users.get().differ_from(file) {
@@ -128,7 +134,7 @@ pub fn run(shared: &Shared, file: &AclFile) {
     users.set_awaits_file(false);
 }
 
-/// Proposes the file. Returns the reason why the node's state may still lack it.
+/// Proposes the file. Returns the reason why the node's state may still lack the file.
 fn propose(shared: &Shared, command: Bytes) -> String {
     let deadline = shared.clock.now() + shared.config.request_timeout;
     match shared.core.ask_and_wait(Request::Write(command), &Arc::default(), deadline) {
@@ -143,7 +149,7 @@ fn propose(shared: &Shared, command: Bytes) -> String {
     "they have not reached this group yet".into()
 }
 
-/// Reports that a start has changed users, in the audit log as the command with the same effect.
+/// Logs that a start has changed users. The audit log names the `command` with the same effect.
 pub fn report_load(shared: &Shared, subject: &str, command: &'static str) {
     log::info!(target: "NodeSync", "The cluster has loaded the {subject} that this node declares");
     let Some(client) = shared.server_info.access.audited(String::new) else { return };

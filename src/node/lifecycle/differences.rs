@@ -1,6 +1,8 @@
-//! Compares a node's running values with its settings, and with those of the other members.
+//! Finds settings that are not in effect as the operator has written them, for INFO.
 //!
-//! Each difference is a predicate whose subject is the node. It names both values, but no secret.
+//! A node's running value can differ from its edited file, from the value in the cluster's log, or
+//! from that of another member. Each difference is a sentence without its subject, the node: "runs
+//! with `a` for …, but the file has `b`". It names both values, but never a secret.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
@@ -14,13 +16,14 @@ use crate::config::{GivenSettings, PeerAddress};
 use crate::state::declarations::{ENCRYPT_TO, POLICY};
 use crate::state::shared::Shared;
 
-/// By the names of the settings.
+/// The text of each difference, by the name of its setting.
 pub type Differences = BTreeMap<String, String>;
 
 /// The most names of users in a difference.
 const USERS_SHOWN_MAX: usize = 5;
 
-/// The settings that an edit or CONFIG SET has changed since the start, but not both alike.
+/// The settings whose running value differs from the file, after an edit or a CONFIG SET. `written`
+/// has the files' present content.
 pub fn from_files(shared: &Shared, written: &GivenSettings) -> Differences {
     let started = &shared.config.further.given;
     let differ = |name: &String| {
@@ -28,16 +31,17 @@ pub fn from_files(shared: &Shared, written: &GivenSettings) -> Differences {
         let given = now.or(before).filter(|_| name != POLICY || now.is_none())?;
         let file = given.file.as_ref()?;
         let parameter = Parameters::of_flag(name);
-        let running = match Parameters::applied().any(|it| it == parameter) {
+        let running = match Parameters::applied().any(|applied| applied == parameter) {
             true => Some(shared.server_info.config.get(parameter)),
-            false => before.map(|it| it.canonical.clone()),
+            false => before.map(|setting| setting.canonical.clone()),
         };
         // The line is gone, and CONFIG SET has replaced its value.
         if now.is_none() && running.as_ref() != Some(&given.canonical) {
             return None;
         }
-        let shown =
-            |value: Option<&String>| value.map_or("the default".into(), |it| format!("`{it}`"));
+        let shown = |value: Option<&String>| {
+            value.map_or("the default".into(), |value| format!("`{value}`"))
+        };
         let (running, now) = (running.as_ref(), now.map(|it| &it.canonical));
         let text = match given.is_secret {
             true => format!("runs with another {name} than that in {file}"),
@@ -47,12 +51,12 @@ pub fn from_files(shared: &Shared, written: &GivenSettings) -> Differences {
         };
         (running != now).then(|| (name.clone(), text))
     };
-    // Only an empty node goes by these two. `from_cluster` compares them with the members.
+    // Only an empty node uses `peers` and `join`. `from_cluster` compares them with the members.
     let names = started.values.keys().chain(written.values.keys());
     names.filter(|name| !["peers", "join"].contains(&name.as_str())).filter_map(differ).collect()
 }
 
-/// The settings for which the log has other values.
+/// The settings for which the cluster's log has another value than this node is given.
 pub fn from_cluster(shared: &Shared, written: &GivenSettings) -> Differences {
     let Shared { config, core, store, .. } = shared;
     let mut found = Differences::new();
@@ -60,7 +64,7 @@ pub fn from_cluster(shared: &Shared, written: &GivenSettings) -> Differences {
         let text = format!("runs with the cluster's `{running}` for {name}, but is given `{own}`");
         found.extend((running != own).then(|| (name.into(), text)));
     };
-    let edited = written.values.get(POLICY).and_then(|it| it.text.parse().ok());
+    let edited = written.values.get(POLICY).and_then(|setting| setting.text.parse().ok());
     let own = edited.as_ref().or(config.eviction_policy.as_ref());
     // A file without the line stands for `noeviction`.
     if own.is_some() || !written.files.configuration.is_empty() {
@@ -94,7 +98,7 @@ pub fn from_cluster(shared: &Shared, written: &GivenSettings) -> Differences {
 /// The difference between the cluster's public keys and those that the node is given.
 fn of_encryption(shared: &Shared, written: &GivenSettings) -> Option<String> {
     let running = shared.store.metadata().encryption();
-    let edited = written.values.get(ENCRYPT_TO).map(|it| it.text.clone());
+    let edited = written.values.get(ENCRYPT_TO).map(|setting| setting.text.clone());
     let own = Encryption::of(&edited.or_else(|| shared.config.encrypt_to()).unwrap_or_default());
     // A missing line is not `none`, which would turn encryption off.
     let given = if own.is_default() { "no value".into() } else { format!("`{own}`") };
@@ -103,12 +107,14 @@ fn of_encryption(shared: &Shared, written: &GivenSettings) -> Option<String> {
     })
 }
 
-/// The members and the ids in a configuration file, if an empty directory with that file could not
-/// meet these members, or could found a cluster without some of them.
+/// Checks that the `peers` of a configuration file still match the members. Otherwise an empty
+/// directory with that file could not meet them, or could found a cluster without some of them.
+/// Returns the expected ids and the given ids if they differ.
 fn stale_peers(id: NodeId, members: &Members, written: &GivenSettings) -> Option<(String, String)> {
     let peers = written.values.get("peers");
     let is_from_file = peers.is_none_or(|given| given.file.is_some());
-    // A standby needs `join`. A voter with it depends on one address, which may be gone by then.
+    // A standby needs `join`. But a voter with `join` depends on one address, which may be gone
+    // when the voter needs it.
     let join = written.values.get("join");
     let may_join = join.is_some_and(|given| given.file.is_none() || !members.is_voter(id));
     if written.files.configuration.is_empty() || !is_from_file || may_join {
@@ -118,7 +124,8 @@ fn stale_peers(id: NodeId, members: &Members, written: &GivenSettings) -> Option
     let peers = peers.filter_map(|peer| peer.parse::<PeerAddress>().ok());
     let given: BTreeSet<NodeId> = peers.map(|peer| peer.id).chain([id]).collect();
     // The voters need not name a standby.
-    let expected = members.ids().filter(|it| given.contains(it) || !members.is_demoted(*it));
+    let expected =
+        members.ids().filter(|member| given.contains(member) || !members.is_demoted(*member));
     let expected: BTreeSet<NodeId> = expected.collect();
     let list = |ids: &BTreeSet<NodeId>| Vec::from_iter(ids.iter().map(NodeId::to_string)).join(" ");
     (given != expected).then(|| (list(&expected), list(&given)))
@@ -130,12 +137,12 @@ pub fn of_users(shared: &Shared) -> Option<String> {
         return Some("has an ACL file that is missing or has a mistake".into());
     };
     let users = shared.store.users().get();
-    // Lines that were deleted together with an upgrade or a restore have revoked nobody.
+    // `user` lines that were deleted together with an upgrade or a restore have revoked no user.
     let has_file = !shared.config.further.given.files.configuration.is_empty();
     let file = file.or_else(|| {
         (has_file && users.are_declared(shared.boot.incarnation())).then(AclFile::default)
     })?;
-    // ACL LOAD adds the waiver.
+    // ACL LOAD adds the waiver of the password, so the file matches with or without it.
     let waived = file.clone().with_waiver(shared.server_info.password_digest());
     if !users.differ_from(&file) || !users.differ_from(&waived) {
         return None;
@@ -152,12 +159,13 @@ pub fn of_users(shared: &Shared) -> Option<String> {
     Some(format!("declares other users than the cluster has: {}", shown.join(", ")))
 }
 
-/// The `uniform` settings and the limits for which other members have announced other values.
+/// The settings and limits for which other members have announced other values. `uniform` has this
+/// node's values of the settings that all members should share.
 pub fn from_peers(shared: &Shared, uniform: &[(&str, String)]) -> Differences {
     let peers = shared.core.peers().1.into_iter();
     let announced: Vec<_> = peers.map(|peer| (peer, shared.contacts.settings(peer))).collect();
     let mut found = Differences::new();
-    // `differing` shows a peer's value if that counts as another one.
+    // `differing` returns the text of a peer's value if that value counts as different.
     let mut compare = |name: &str, own: &str, differing: &dyn Fn(&str) -> Option<String>| {
         let of_peer = |(peer, settings): &(NodeId, HashMap<String, String>)| {
             Some(format!("{peer} has `{}`", differing(settings.get(name)?)?))
@@ -168,7 +176,7 @@ pub fn from_peers(shared: &Shared, uniform: &[(&str, String)]) -> Differences {
             found.insert(name.into(), text);
         }
     };
-    // Once the cluster has keys of its own, each node compares its file with those instead.
+    // Once the cluster has encryption keys, each node compares its file with those keys instead.
     let lacks_keys = shared.store.metadata().encryption().is_default();
     let keys = lacks_keys.then(|| (ENCRYPT_TO, shared.config.encrypt_to().unwrap_or_default()));
     for (name, own) in uniform.iter().chain(&keys) {
@@ -176,7 +184,8 @@ pub fn from_peers(shared: &Shared, uniform: &[(&str, String)]) -> Differences {
     }
     let shown = |bytes| if bytes == 0 { "0".into() } else { size(bytes) };
     for (name, own) in shared.data_limits() {
-        let differing = |other: &str| other.parse().ok().filter(|it| !is_near(own, *it)).map(shown);
+        let differing =
+            |other: &str| other.parse().ok().filter(|bytes| !is_near(own, *bytes)).map(shown);
         compare(name, &shown(own), &differing);
     }
     found

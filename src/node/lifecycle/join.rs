@@ -1,7 +1,8 @@
 //! An empty node asks a member of the cluster to add it.
 //!
-//! It speaks as a client, because the peers would refuse a node that is not a member. It sends the
-//! number of its own new directory, and may repeat the request. Its settings decide when it asks:
+//! The node speaks as a client, because the peers would refuse a node that is not a member. It
+//! sends the incarnation of its new directory, and may repeat the request. Its settings decide when
+//! it asks:
 //!
 //! - **With peers**, it starts as a founder does. It asks once their greetings show a cluster
 //!   without it (`src/raft/replica/members/newcomer.rs`), on the thread `join`.
@@ -39,7 +40,7 @@ use request::{Obstacle, Requests, is_same_place};
 /// The pause between two attempts.
 const PAUSE: Duration = Duration::from_millis(300);
 
-/// The pause after an obstacle. A wrong password fills the log of the asked member.
+/// The pause after an error. Without it, a wrong password would fill the log of the asked member.
 const OBSTACLE_PAUSE: Duration = Duration::from_secs(1);
 
 /// The thread `join`. It runs while this node is empty, and has not met its cluster.
@@ -72,7 +73,7 @@ pub fn run(shared: &Shared, directory: u64) {
     shared.membership.set_join_obstacle(None);
 }
 
-/// Asks one of the members, another one in each attempt.
+/// Asks a member to add this node. Each attempt goes to the next member.
 fn ask_member(
     shared: &Shared,
     requests: &Requests<'_>,
@@ -88,7 +89,7 @@ fn ask_member(
     // Most likely that member has lost its directory, and its `--id` was forgotten.
     let is_here = |id: &NodeId| {
         let listed = shared.address_of(*id);
-        listed.is_some_and(|it| is_same_place(&it.address(), &own))
+        listed.is_some_and(|peer| is_same_place(&peer.address(), &own))
     };
     if let Some(id) = members.ids().find(is_here) {
         return Err(format!(
@@ -97,7 +98,7 @@ fn ask_member(
         ));
     }
     let members = requests.request_membership(asked, directory).map_err(Obstacle::into_text)?;
-    // No greeting may bring this list: peers accept a link before the list is committed.
+    // The peers' greetings may never bring this list: they accept a link before it is committed.
     shared.core.step([Input::Added(members.into())]);
     log::info!(target: "NodeSync", "{} has added this node as {own}", asked.id);
     Ok(())

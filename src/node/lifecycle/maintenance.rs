@@ -1,13 +1,13 @@
 //! Before this node stops, tells the clients that have asked for it (`CLIENT MAINT_NOTIFICATIONS`)
 //! to connect to another node.
 //!
-//! Such clients, some stock ones among them, connect to the other node before their next command.
-//! So no request meets a closed connection. Some only read a message when they send a command. So
-//! the node continues to serve for a while, until they have left.
+//! Such clients, including some standard libraries, connect to the other node before their next
+//! command. So no request meets a closed connection. Some clients read the notice only when they
+//! send a command, so the node keeps serving for a while, until they have left.
 //!
-//! A client replaces its configured address by the one that it is told. So it gets only an address
-//! that the operator has listed for it ([`Endpoints`](nodesync_base::types::Endpoints)), or none at
-//! all.
+//! A client replaces its configured address by the one in the notice. So the notice has only an
+//! address that the operator has listed for clients
+//! ([`Endpoints`](nodesync_base::types::Endpoints)), or no address at all.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -24,12 +24,12 @@ use crate::state::shared::Shared;
 /// The time that a client has to leave.
 const LEAVE_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// For this time, a client uses the other address, also for new connections. Until then, the node
-/// is back, or another one has its name.
+/// For this time, a client uses the other address, also for new connections. By then, this node is
+/// back, or another node has its name.
 const ABSENCE: Duration = Duration::from_secs(60);
 
-/// Tells the clients, and waits until they have left or their time is over.
-pub fn say(shared: &Shared) {
+/// Sends the notice, and waits until the clients have left or their time is over.
+pub fn notify_clients(shared: &Shared) {
     let others = other_nodes(shared);
     if others.is_empty() {
         return;
@@ -45,7 +45,7 @@ pub fn say(shared: &Shared) {
             _ if clients.is_empty() => continue,
             MoveNotice::Address(kind) => match shared.config.endpoints.first(kind, &others) {
                 Some(endpoint) => (Some(endpoint.to_string()), ABSENCE),
-                // There is no such address of a live node: these clients just see their connection
+                // No live node has an address of this kind. These clients just see their connection
                 // close.
                 None => continue,
             },
@@ -71,6 +71,8 @@ fn other_nodes(shared: &Shared) -> Vec<NodeId> {
     let status = shared.core.status();
     let alive = status.peers.iter().filter(|peer| peer.alive);
     let mut peers: Vec<_> = alive.filter(|peer| peer.voter).collect();
-    peers.sort_by_key(|it| (status.leader == Some(it.id), it.should_lead(), !it.is_standby, it.id));
+    peers.sort_by_key(|peer| {
+        (status.leader == Some(peer.id), peer.should_lead(), !peer.is_standby, peer.id)
+    });
     peers.iter().rev().map(|peer| peer.id).collect()
 }

@@ -1,5 +1,9 @@
-//! The thread `settings`. It declares the node's users and settings to the cluster. Then it keeps
-//! those fields of INFO current that need files, because no client may wait for a disk.
+//! The thread `settings`, which reconciles a node's configuration with its cluster.
+//!
+//! Some settings, such as users and the eviction policy, are replicated. The thread first
+//! *declares* this node's values: it proposes them through the log. Then it regularly compares the
+//! running values with the files, and publishes the result as fields of INFO. INFO cannot read the
+//! files itself, because no client may wait for a disk.
 
 use std::mem;
 use std::sync::Arc;
@@ -15,10 +19,12 @@ use crate::config::{GivenSettings, password_variable};
 use crate::process::dump_file::is_own_dump;
 use crate::state::shared::Shared;
 
-/// The time between two looks, and between two proposals. A repeated one changes nothing.
+/// The time between two comparisons, and between two proposals. A repeated proposal changes
+/// nothing.
 const INTERVAL: Duration = Duration::from_millis(500);
 
-/// That time while a node starts: an edited policy should hold for its first clients.
+/// The interval while a node starts. It is short, so that an edited policy holds for the first
+/// clients.
 const START_INTERVAL: Duration = Duration::from_millis(10);
 
 /// Runs until the node ends.
@@ -26,12 +32,12 @@ pub fn run(shared: &Shared, users: Option<AclFile>) {
     if let Some(file) = users {
         declared_users::run(shared, &file);
     }
-    let (mut watch, mut looked_at) = (Watch::new(shared), None::<Instant>);
+    let (mut watch, mut looked_at) = (SettingsWatch::new(shared), None::<Instant>);
     loop {
         let is_current = shared.is_current();
-        // The next setting need not wait for the next look.
+        // Declare all due settings at once, without an interval between them.
         while is_current && declare(shared) {}
-        if is_current || looked_at.is_none_or(|it| it.elapsed() >= INTERVAL) {
+        if is_current || looked_at.is_none_or(|at| at.elapsed() >= INTERVAL) {
             shared.settings.publish_findings(watch.look(shared, is_current));
             looked_at = Some(Instant::now());
         }
@@ -56,25 +62,27 @@ fn declare(shared: &Shared) -> bool {
     next() != Some(command)
 }
 
-/// The results that are too dear to compute at each look.
-struct Watch {
+/// Compares the settings with their files, and caches the results that are costly to compute.
+struct SettingsWatch {
+    /// This node's values of the settings that all members should share.
     uniform: Vec<(&'static str, String)>,
     /// The settings as of the latest edit without a mistake.
     written: GivenSettings,
+    /// The modification stamps of the configuration files when they were last read.
     stamps: Vec<Stamp>,
     has_mistake: bool,
     /// The revision of the users and the stamp of their file, for which `users` holds.
     users_key: Option<(u64, Stamp)>,
     users: Option<String>,
-    /// The variable from which another image would take a password.
+    /// The environment variable from which another Redis image would take a password.
     password_variable: Option<&'static str>,
     has_warned_of_password: bool,
 }
 
-impl Watch {
-    fn new(shared: &Shared) -> Watch {
+impl SettingsWatch {
+    fn new(shared: &Shared) -> SettingsWatch {
         let (uniform, written) = (shared.config.uniform(), (*shared.config.further.given).clone());
-        Watch {
+        SettingsWatch {
             uniform,
             written,
             stamps: Vec::new(),
@@ -86,6 +94,7 @@ impl Watch {
         }
     }
 
+    /// The present fields of INFO, with their values.
     fn look(&mut self, shared: &Shared, is_current: bool) -> Vec<(String, String)> {
         let config = &shared.config;
         self.follow_edits();
@@ -130,8 +139,10 @@ impl Watch {
         fields
     }
 
-    /// The name of the variable with a password, while clients need none. The users decide that,
-    /// and not the node's flags: an ACL file or CONFIG SET may have closed `default`.
+    /// The name of an environment variable that has a password, although clients need none.
+    ///
+    /// The users decide whether clients need one, not the node's flags: an ACL file or CONFIG SET
+    /// may have closed `default`.
     fn ignored_password(&mut self, shared: &Shared) -> Option<&'static str> {
         let name = self.password_variable?;
         if shared.store.users().get().need_login(shared.server_info.password_digest()) {
@@ -146,9 +157,10 @@ impl Watch {
         Some(name)
     }
 
+    /// Reads the configuration files again if they have changed.
     fn follow_edits(&mut self) {
         let stamps: Vec<Stamp> =
-            self.written.files.configuration.iter().map(|it| stamp(it)).collect();
+            self.written.files.configuration.iter().map(|path| stamp(path)).collect();
         // Test fixtures and entry points delete their temporary file after the start.
         let is_deleted = stamps.iter().all(Option::is_none);
         if stamps != self.stamps && !is_deleted {

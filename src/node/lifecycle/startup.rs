@@ -1,4 +1,8 @@
-//! Startup: recovers a node, builds the state that its threads share, and spawns them.
+//! Starts a node.
+//!
+//! [`start_on`] first does the steps that can fail for a wrong setting, such as opening ports and
+//! files. Then it recovers the store and the log from the data directory, builds the [`Shared`]
+//! state, and spawns the threads.
 
 use std::io;
 use std::net::{SocketAddr, TcpListener};
@@ -99,7 +103,7 @@ impl AccessFiles {
 /// Starts a node on a socket that is bound and listening.
 ///
 /// # Errors
-/// See [`Node::start`].
+/// The port is taken, or the directory or a setting is unusable: see [`Node::start`].
 #[expect(clippy::too_many_lines, reason = "two flat lists of fields")]
 pub fn start_on(
     listener: TcpListener,
@@ -114,18 +118,20 @@ pub fn start_on(
     let feeder = supervisor.feed_in_background();
     let feeder = feeder.map_err(|e| Fatal::Io(format!("cannot start the thread watchdog: {e}")))?;
     config.disk_max = kept_maxdisk(&stop).unwrap_or(config.disk_max);
-    let Means { port, connection_limits, maxclients_asked, memory } =
-        means(&mut config, &listener)?;
+    let StartLimits { port, connection_limits, maxclients_asked, memory } =
+        find_limits(&mut config, &listener)?;
     let AccessFiles { certificates, acl_file } = files;
     let audit_file = audit::AuditFile::open(&config)?;
     let archive = Archive::open(&config, &stop)?;
     let sentinel_address = config.sentinel_port.map(|port| SocketAddr::new(config.bind, port));
-    let sentinel_listener = sentinel_address.map(|it| listen_on(&config, it)).transpose()?;
+    let sentinel_listener =
+        sentinel_address.map(|address| listen_on(&config, address)).transpose()?;
     let further_listeners = further_listeners(&config, port)?;
     let further_addresses = further_listeners.iter().flat_map(TcpListener::local_addr).collect();
     let unix_socket = UnixSocket::open(&config.unix_socket)?;
     let renames = parse_renames(&config.renamed_commands()).map_err(Fatal::Config)?;
-    // The program has acted on a refusal. One that embeds a node chooses its directory itself.
+    // The program has refused a directory with unloaded data already. A program that embeds a node
+    // chooses its directory itself.
     let unloaded = directory::survey(&config).unwrap_or_default().unloaded;
     // Clients that connect from now on wait in the listener's backlog until the recovery is done.
     let mut recovery = Recovery::open(&config, &certificates, memory.data)?;
@@ -133,7 +139,7 @@ pub fn start_on(
         directory::note_unloaded(&config, &path);
     }
     let ((queues, queue_ends), (loops, idle_loops)) = (queues(), loops(&config)?);
-    let heard_members = let_in(&config, &certificates, &mut recovery)?;
+    let heard_members = prepare_membership(&config, &certificates, &mut recovery)?;
     let empty_directory = recovery.is_empty().then_some(recovery.incarnation);
     let clock = Clock::start();
     let (mut shell, groups_poll, groups) =
@@ -215,7 +221,7 @@ pub fn start_on(
     announce(&shared, last, maxclients_asked);
     restore_settings(&shared);
     crash_loop::prepare(&shared);
-    let owned = Owned {
+    let owned = ThreadResources {
         listener,
         sentinel_listener,
         web_listener,
@@ -254,19 +260,19 @@ fn end_preload(config: &Config) -> Result<(), Fatal> {
     }
 }
 
-/// What the settings and the system give a node, before it looks at its directory.
-struct Means {
-    /// The port that it listens on.
+/// The port and the limits that the settings and the system give a node.
+struct StartLimits {
+    /// The port that the node listens on.
     port: u16,
     /// The number of connections that the system allows.
     connection_limits: ConnectionLimits,
-    /// `--maxclients`, which may be more.
+    /// `--maxclients`, which may be more than the system allows.
     maxclients_asked: usize,
     memory: MemoryLimits,
 }
 
-/// Finds the limits. `config` gets the `maxclients` that is possible.
-fn means(config: &mut Config, listener: &TcpListener) -> Result<Means, Fatal> {
+/// Finds the limits, and lowers `config.maxclients` to the number that is possible.
+fn find_limits(config: &mut Config, listener: &TcpListener) -> Result<StartLimits, Fatal> {
     // The system always gives the lowest free number, so this is about the number of open
     // descriptors.
     let taken = listener.as_raw_fd() as u64 + 1;
@@ -275,10 +281,10 @@ fn means(config: &mut Config, listener: &TcpListener) -> Result<Means, Fatal> {
     let maxclients_asked = std::mem::replace(&mut config.maxclients, connection_limits.clients);
     let memory = MemoryLimits::new(config).map_err(Fatal::Config)?;
     let port = listener.local_addr().map_err(|e| Fatal::Io(e.to_string()))?.port();
-    Ok(Means { port, connection_limits, maxclients_asked, memory })
+    Ok(StartLimits { port, connection_limits, maxclients_asked, memory })
 }
 
-/// The shell, and the two ends of the way by which forwarded requests reach the thread `groups`.
+/// Builds the shell around the replica, and both ends of the queue to the thread `groups`.
 fn shell(
     config: &Config,
     heard_members: Members,
@@ -291,7 +297,8 @@ fn shell(
         groups::prepare().map_err(|e| Fatal::Io(format!("cannot wait for other groups: {e}")))?;
     let mut shell = Shell::new(replica, recovery.writer.store());
     shell.set_forwarder(Arc::clone(&thread) as _);
-    // Before the first turn, in which the node might find that it has caught up.
+    // Report the incomplete state before the replica's first step, in which the node might find
+    // that it has caught up.
     if recovery.writer.is_torn() {
         shell.step(clock.now(), Input::Repair(RepairInput::NeedsState(true)));
     }
@@ -312,7 +319,7 @@ struct QueueEnds {
 }
 
 /// Values that will each belong to one thread, until that thread is spawned.
-struct Owned {
+struct ThreadResources {
     listener: TcpListener,
     sentinel_listener: Option<TcpListener>,
     web_listener: Option<TcpListener>,
@@ -337,7 +344,7 @@ struct Owned {
 fn queues() -> (Queues, QueueEnds) {
     let (wal_sender, wal) = unbounded();
     let (apply_sender, apply) = unbounded();
-    // One note is enough, see `Queues::poke`.
+    // A queued wake-up need not be repeated (`Queues::poke`).
     let (election_sender, election) = bounded(1);
     let (drain_sender, drain) = bounded(1);
     let queues = Queues {
@@ -363,17 +370,19 @@ fn loops(config: &Config) -> Result<(Loops, Vec<PollLoop>), Fatal> {
     Ok((Loops::new(mailboxes), idle))
 }
 
-/// Spawns the dedicated threads. At the end they are joined in this order, each after those that
-/// give it work. `last` is the end of the recovered log.
+/// Spawns the dedicated threads. At the end they are joined in this order, each after the threads
+/// that give it work. `last` is the end of the recovered log.
 fn spawn_all(
     shared: &Arc<Shared>,
-    owned: Owned,
+    owned: ThreadResources,
     last: Index,
 ) -> Result<Vec<JoinHandle<()>>, Fatal> {
-    let Owned { listener, idle_loops, heartbeat_stop, sign_queue, snapshot_queue, .. } = owned;
-    let Owned { groups_poll, sweep_sooner, queue_ends, log, writer, feeder, .. } = owned;
+    let ThreadResources {
+        listener, idle_loops, heartbeat_stop, sign_queue, snapshot_queue, ..
+    } = owned;
+    let ThreadResources { groups_poll, sweep_sooner, queue_ends, log, writer, feeder, .. } = owned;
     let mut threads = Spawner { shared, handles: Vec::new() };
-    // Otherwise the first heartbeat would advertise the limit of a node without tiering.
+    // Measure first, or the first heartbeat would advertise the limit of a node without tiering.
     if shared.store.memory.disk_max() > 0 {
         shared.core.step([shared.measure_store()]);
     }
@@ -551,7 +560,7 @@ fn replica(
     clock: Clock,
     recovery: &mut Recovery,
 ) -> Result<Replica, Fatal> {
-    // Both of one moment: the replica counts the time from there.
+    // Both readings must be of the same instant: the replica counts the time from there.
     let now = clock.now();
     let wall_micros = clock.wall_at(now);
     let settings = Settings { heard_members, wall_micros, ..settings(config, memory, recovery) };
@@ -565,9 +574,9 @@ fn replica(
     Ok(replica)
 }
 
-/// Gives an empty directory its peers, or with `--join` lets the cluster add it. Returns the
-/// members in that case.
-fn let_in(
+/// Prepares an empty directory: records its peers, or with `--join` asks the cluster to add the
+/// node. Returns the members if the cluster has added it.
+fn prepare_membership(
     config: &Config,
     certificates: &Certificates,
     recovery: &mut Recovery,
@@ -600,7 +609,7 @@ fn io_loops(config: &Config) -> usize {
     }
 }
 
-/// The identity, limits and settings that all sessions of this node share.
+/// The identity, limits and settings that all connections of this node share.
 fn server_info(config: &Config, port: u16, memory: &MemoryLimits, writer: &Writer) -> ServerInfo {
     let working_memory = Arc::clone(writer.store().working_memory());
     working_memory.set_max(memory.working_bytes());
@@ -622,7 +631,7 @@ fn server_info(config: &Config, port: u16, memory: &MemoryLimits, writer: &Write
             _ => {}
         }
     }
-    described.extend(config.source_login.password.clone().map(|it| ("masterauth", it)));
+    described.extend(config.source_login.password.clone().map(|password| ("masterauth", password)));
     described.extend(level_name(log::max_level()).map(|name| ("loglevel", name.into())));
     nodesync_lua::set_redis_version(config.redis_version.0);
     ServerInfo {

@@ -1,5 +1,5 @@
-//! The memory of a node: how much the process may use, the limits of data and clients, and the
-//! present use.
+//! Divides the memory of the process between data, clients and commands, so that the system never
+//! has to kill the node.
 //!
 //! | bound | holds | above it |
 //! |---|---|---|
@@ -8,9 +8,9 @@
 //! | half of that | the table of the keys that clients cache | keys leave the table |
 //! | a quarter of the process | working memory: results, copies, queries | requests wait or fail |
 //!
-//! Each bound has its own memory, so that clients that do not read cannot have writes refused. The
-//! rest of the process's memory is for what no bound counts: frames on their way to peers,
-//! snapshots that are written or installed, the allocator's gaps.
+//! Each bound has its own memory, so that clients that do not read cannot cause writes to be
+//! refused. The rest of the process's memory is for uses that no bound counts: frames on their way
+//! to peers, snapshots that are written or installed, and the allocator's gaps.
 
 use nodesync_base::platform::machine;
 use nodesync_protocol::Limits;
@@ -19,28 +19,29 @@ use nodesync_raft::replica::BufferBounds;
 use super::address_space;
 use crate::config::Config;
 
-/// By default data may take the process's memory divided by this, …
+/// By default, data may take the process's memory divided by this.
 const DATA_SHARE: u64 = 2;
 
-/// … and clients the process's memory divided by this.
+/// By default, clients may take the process's memory divided by this.
 const CLIENT_SHARE: u64 = 8;
 
 /// The working memory is the process's memory divided by this.
 const WORKING_SHARE: u64 = 4;
 
-/// A change feed that does not fit into `maxmemory` gets one of this many parts of it.
+/// A change feed that does not fit into `maxmemory` gets `maxmemory` divided by this.
 const SHRUNK_FEED_PARTS: usize = 4;
 
-/// Cursors may take that divided by this, because they keep their rows for minutes.
+/// Cursors may take the working memory divided by this, because they keep their rows for minutes.
 const CURSOR_PARTS: usize = 8;
 
 /// About the memory of a node without data.
 const EMPTY_BYTES: u64 = 64 << 20;
 
-/// Writes on their way may take the memory for data divided by this.
+/// Writes in flight may take the memory for data divided by this.
 const IN_FLIGHT_PARTS: usize = 8;
 
-/// They always get this much: operators stop new data by `maxmemory 1`, and then delete keys.
+/// The least memory for writes in flight. Operators stop new data by `maxmemory 1`, and must then
+/// be able to delete keys.
 const IN_FLIGHT_BYTES_MIN: usize = 256 << 10;
 
 /// The bounds on the memory of a node.
@@ -55,12 +56,11 @@ pub struct MemoryLimits {
 }
 
 impl MemoryLimits {
-    /// The bounds that the configuration asks for; where it does not, shares of the memory that the
-    /// process may use.
+    /// The configured bounds. A bound that is not configured is a share of the process's memory.
     ///
     /// # Errors
-    /// The latest changes alone would fill the memory for data: in the end the node would refuse
-    /// all writes, whatever its clients delete. Or `--process-memory` is too low for any data.
+    /// The change feed alone would fill the memory for data, so the node would end up refusing all
+    /// writes, whatever its clients delete. Or `--process-memory` is too low for any data.
     pub fn new(config: &Config) -> Result<MemoryLimits, String> {
         check_process_memory(config.process_bytes_max())?;
         MemoryLimits::within(process_limit(process_bytes(), config.process_bytes_max()), config)
@@ -135,7 +135,8 @@ impl MemoryLimits {
         self.working_bytes() / CURSOR_PARTS
     }
 
-    /// The bytes of a reply that are made ahead of a client's reading, at the start.
+    /// The bytes of a reply that the node prepares before the client reads them, by the limits at
+    /// the start.
     pub fn output_bytes(&self) -> usize {
         Limits::default().output_bytes_within(self.clients_max())
     }
@@ -151,7 +152,7 @@ fn bound(bytes: u64) -> usize {
     if bytes == 0 { usize::MAX } else { usize::try_from(bytes).unwrap_or(usize::MAX) }
 }
 
-/// The lower one of the system's limit and `--process-memory`, for which 0 means none.
+/// The lower of the system's limit and `--process-memory`. A `stated` limit of 0 means none.
 pub fn process_limit(system: u64, stated: u64) -> u64 {
     if stated == 0 { system } else { system.min(stated) }
 }
@@ -159,7 +160,7 @@ pub fn process_limit(system: u64, stated: u64) -> u64 {
 /// Checks a value of `--process-memory`.
 ///
 /// # Errors
-/// The program alone would fill it, so the node would refuse every write.
+/// The program alone would fill that memory, so the node would refuse every write.
 pub fn check_process_memory(bytes: u64) -> Result<(), String> {
     if (1..EMPTY_BYTES).contains(&bytes) {
         return Err(format!("--process-memory must be 0, or at least {}mb", EMPTY_BYTES >> 20));
@@ -173,7 +174,7 @@ pub fn process_bytes() -> u64 {
     within_ulimit(machine::memory_bytes().unwrap_or(u64::MAX))
 }
 
-/// That memory, or `None` if the system does not report its limits now.
+/// The result of [`process_bytes`], or `None` if the system's limits cannot be read now.
 pub fn readable_process_bytes() -> Option<u64> {
     machine::memory_bytes().map(within_ulimit)
 }
@@ -202,7 +203,7 @@ pub struct MemoryParts {
 }
 
 impl MemoryParts {
-    /// The sum.
+    /// The sum of all parts.
     pub fn total(&self) -> u64 {
         self.dataset + self.log + self.pending + self.clients + self.feed + self.tracking
     }

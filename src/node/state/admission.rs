@@ -1,4 +1,8 @@
-//! Admission: whether the node has a place for a new client.
+//! Decides whether a new connection may become a client.
+//!
+//! A node has slots for `maxclients` clients, and a few more for its peers, which must always get
+//! in. When the slots are taken, an unauthenticated connection is closed for the new one, or the
+//! new one is refused.
 
 use std::io::{self, Write};
 use std::net::{IpAddr, SocketAddr};
@@ -23,8 +27,9 @@ impl Shared {
         self.server_info.config.read(setting::MAXCLIENTS) as usize
     }
 
-    /// The places that clients may take now. Links to other groups need descriptors too, and their
-    /// number is not known at the start. Redis also counts its cluster's links as clients.
+    /// The number of slots that clients may take now. Links to other groups need descriptors too,
+    /// and their number is not known at the start. Redis also counts its cluster's links as
+    /// clients.
     pub fn places(&self) -> usize {
         self.maxclients().saturating_sub(self.groups.links.load(Ordering::Relaxed)).max(1)
     }
@@ -41,7 +46,7 @@ impl Shared {
     }
 }
 
-/// True if a new connection counts as a stranger until it has authenticated.
+/// True if a new connection must be tracked as unauthenticated until it has logged in.
 pub fn is_strange(shared: &Shared) -> bool {
     shared.needs_login() || is_crowded(shared)
 }
@@ -53,7 +58,7 @@ pub fn certified_names(shared: &Shared, tls: Option<&Tls>) -> Option<Vec<String>
     (!shared.credentials.is_server_only(tls)).then_some(names)
 }
 
-/// True if its certificate will log a connection in, so that it may stay silent like any client.
+/// True if a connection's certificate will log it in, so that it may stay silent like any client.
 pub fn is_certified(shared: &Shared, tls: Option<&Tls>) -> bool {
     let Some(names) = certified_names(shared, tls) else { return false };
     shared.store.users().get().first_enabled(&names).is_some() && !is_crowded(shared)
@@ -73,7 +78,7 @@ pub fn audit_handshake(
 }
 
 /// True if a new connection must send its first byte soon. Beyond `--maxclients`, the remaining
-/// places are for peers, and silent connections must not take them.
+/// slots are for peers, and silent connections must not take them.
 pub fn is_crowded(shared: &Shared) -> bool {
     shared.clients.connections() > shared.places()
 }
@@ -86,8 +91,8 @@ pub fn is_at_sentinel_port(shared: &Shared, socket: BorrowedFd<'_>) -> bool {
     local.is_none_or(|local| local.as_socket().is_some_and(|local| local.port() == port))
 }
 
-/// Registers the client of `socket` and returns its driver. If there are too many clients, tells it
-/// so by `stream`.
+/// Registers the client of `socket` and returns its connection. If there are too many clients,
+/// writes the error to `stream`.
 pub fn admit(
     shared: &Shared,
     socket: BorrowedFd<'_>,
@@ -96,16 +101,16 @@ pub fn admit(
     certified_names: Option<Vec<String>>,
 ) -> Option<(Arc<ConnectedClient>, SessionDriver)> {
     let max = shared.places();
-    // Places beyond `max` are for peers, which have up to two connections each. Strangers and
-    // visitors are closed when a peer needs a place, other connections are not. So if those use the
-    // peers' places, admit no client, even if fewer than `max` are registered.
+    // Slots beyond `max` are for peers, which have up to two connections each. Unauthenticated
+    // connections are closed when a peer needs a slot, but other connections stay. So if the
+    // staying ones use the peers' slots, admit no client, even if fewer than `max` are registered.
     let giving_way = shared.connections.unauthenticated();
     let staying = shared.clients.connections().saturating_sub(giving_way);
     let is_full = staying > max + 2 * shared.config.peers.len();
     let max = if is_full { 0 } else { max };
     let mut client = shared.clients.enter(address, max);
-    // Close a client that has not authenticated, and give its place to this one. It leaves in a
-    // moment.
+    // Close a client that has not authenticated, and give its slot to the new client. The closed
+    // one leaves in a moment.
     if client.is_none() && !is_full && shared.connections.evict_for_a_client() {
         client = shared.clients.enter(address, max + RESERVED);
     }
@@ -121,7 +126,7 @@ pub fn admit(
     })
 }
 
-/// A driver with a new session, for a registered client.
+/// The connection of a newly registered client.
 pub fn new_driver(
     shared: &Shared,
     client: &ConnectedClient,

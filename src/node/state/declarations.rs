@@ -1,4 +1,9 @@
-//! The node's [`Declarer`], and its view of the cluster for it.
+//! The node's side of the settings that hold for a whole cluster: the eviction policy, the password
+//! and the encryption keys.
+//!
+//! Each node has these in its own configuration, but only the value in the log counts. A node
+//! *declares* its value by proposing it. The [`Declarer`] decides when to do so. This file gives it
+//! the node's values and a view of the cluster.
 
 use std::sync::Arc;
 
@@ -15,7 +20,7 @@ pub const POLICY: &str = "maxmemory-policy";
 /// The name of the public keys among the settings.
 pub const ENCRYPT_TO: &str = "encrypt-to";
 
-/// The settings that a node announces to its peers. A missing one is empty.
+/// The settings that a node announces to its peers. A setting that is not given has an empty value.
 pub fn announced(config: &Config) -> Vec<(&'static str, String)> {
     let policy = if config.eviction_policy.is_some() { "given" } else { "" };
     let own = [(POLICY, policy.into()), (ENCRYPT_TO, config.encrypt_to().unwrap_or_default())];
@@ -37,14 +42,15 @@ impl Shared {
         }
     }
 
-    /// False while the node passes through old states, or lacks that of its cluster.
+    /// True if the store has the cluster's present state. False while the node replays or catches
+    /// up, or waits for its cluster or its feature level.
     pub fn is_current(&self) -> bool {
         self.core.awaited().is_none() && !self.is_outside() && !self.core.awaits_level()
     }
 
     /// The cluster as this node sees it. `None` before its founding.
     pub fn cluster_view(&self) -> Option<ClusterView> {
-        // First, so that the level and the members are at least as new.
+        // Read this first, so that the level and the members are at least as new.
         let is_current = self.is_current();
         let facts = self.core.facts();
         let group = facts.group?;
@@ -53,14 +59,17 @@ impl Shared {
         let metadata_level = keeper.map_or(Some(facts.level), |group| self.groups.level_of(group));
         let peers = group.members.iter().filter(|(id, _)| *id != self.id);
         let peers = Vec::from_iter(peers.map(|(id, _)| self.contacts.settings(*id)));
-        let mut keys = peers.iter().filter_map(|it| Some(Encryption::of(it.get(ENCRYPT_TO)?)));
+        let mut keys =
+            peers.iter().filter_map(|settings| Some(Encryption::of(settings.get(ENCRYPT_TO)?)));
         Some(ClusterView {
             store: Arc::clone(&self.store),
             level: facts.level,
             metadata_level,
             metadata_digest: keeper.and_then(|group| self.groups.metadata_digest_of(group)),
             is_current,
-            peers_lack_policy: peers.iter().all(|it| it.get(POLICY).is_some_and(String::is_empty)),
+            peers_lack_policy: peers
+                .iter()
+                .all(|settings| settings.get(POLICY).is_some_and(String::is_empty)),
             peer_encryption: keys.find(Encryption::is_on).unwrap_or_default(),
             group,
         })
@@ -69,8 +78,9 @@ impl Shared {
     /// True once the cluster has recorded the settings with which this node has started.
     pub fn has_declared(&self) -> bool {
         let (declarer, view) = (self.declarer(), self.cluster_view().filter(|it| it.is_current));
-        let is_recorded =
-            |view| ClusterSetting::ALL.iter().all(|it| declarer.pending(*it, &view).is_none());
+        let is_recorded = |view| {
+            ClusterSetting::ALL.iter().all(|setting| declarer.pending(*setting, &view).is_none())
+        };
         view.is_some_and(is_recorded)
     }
 
@@ -89,7 +99,7 @@ impl Shared {
         self.declarer().encryption(&self.cluster_view()?)
     }
 
-    /// [`Shared::encryption`] in the form that encrypts.
+    /// The keys of [`Shared::encryption`], parsed for encrypting.
     pub fn recipients(&self) -> Option<Recipients> {
         self.encryption().as_ref().map(Recipients::of)
     }

@@ -19,15 +19,14 @@ use crate::config::PeerAddress;
 const FRAME_SLACK_BYTES: usize = 4 << 20;
 
 impl Shared {
-    /// The address of a member in the list of members. If it has none there, the one on the command
-    /// line.
+    /// A member's address in the member list, or else on the command line.
     pub fn address_of(&self, id: NodeId) -> Option<PeerAddress> {
         let listed = self.core.address_of(id);
         let listed = listed.and_then(|at| PeerAddress::from_str(&format!("{id}={at}")).ok());
         listed.or_else(|| self.addresses.named_peer(id).cloned())
     }
 
-    /// The availability zone of a member, if this node knows of one.
+    /// The availability zone of a member, if this node knows it.
     pub fn zone_of(&self, id: NodeId) -> Option<String> {
         let zone = if id == self.id {
             self.server_info.config.read(setting::AVAILABILITY_ZONE)
@@ -43,14 +42,15 @@ impl Shared {
         heard.map_or(Duration::ZERO, |heard| self.clock.now().since(heard))
     }
 
-    /// The facts that tell this node's directory from a copy.
+    /// The addresses and counters by which the archive and the backups tell this node's directory
+    /// from a copy of it.
     pub fn location(&self) -> Location {
         let Shared { config, core, id, .. } = self;
         let members = core.latest_members();
         let links = self.contacts.addresses.lock().clone();
         let mut proven: Vec<_> = links.peers.values().chain(links.own.values()).cloned().collect();
         let mut addresses = Vec::new();
-        for peer in members.ids().filter(|it| it != id) {
+        for peer in members.ids().filter(|member| member != id) {
             if let Some(reached) = links.peers.get(&peer) {
                 addresses.push(reached.clone());
             } else if let Some(listed) = self.address_of(peer) {
@@ -61,7 +61,7 @@ impl Shared {
         }
         // The machine's name would not do: a container gets a new one with each upgrade.
         let is_specific = !config.bind.is_loopback() && !config.bind.is_unspecified();
-        let host = config.advertise.as_ref().map(|it| it.host.clone());
+        let host = config.advertise.as_ref().map(|address| address.host.clone());
         let host = host.or(is_specific.then(|| config.bind.to_string()));
         let own = format!("{}:{}", host.as_deref().unwrap_or("*"), config.port);
         proven.push(own.clone());
@@ -92,7 +92,8 @@ impl Shared {
         limits.request_bytes_max + limits.batch_bytes_max + FRAME_SLACK_BYTES
     }
 
-    /// See [`Replica::plan_change`](nodesync_raft::replica::Replica::plan_change).
+    /// The proposal for a change of the members, by
+    /// [`Replica::plan_change`](nodesync_raft::replica::Replica::plan_change).
     ///
     /// # Errors
     /// The change is impossible, or would do harm.
@@ -106,7 +107,8 @@ impl Shared {
         self.sweep.wake();
     }
 
-    /// The proposal for the next requested change, unless that is made, impossible or outdated.
+    /// The proposal for the next requested change. `None` if that change is already made,
+    /// impossible or outdated.
     pub fn take_requested_change(&self) -> Option<Bytes> {
         let (change, epoch) = self.membership.take_change()?;
         let proposal = self.plan_change(&change).ok()??;

@@ -15,7 +15,7 @@ use crate::monitoring::samples::Moment;
 use crate::process::memory::{MemoryLimits, MemoryParts};
 
 impl Shared {
-    /// Measures the memory of the store for the replica.
+    /// Measures the memory of the store, as an input for the replica.
     pub fn measure_store(&self) -> Input {
         let StoreMemory { bytes, data, indexes, evictable, applied } = self.store.measure();
         let feed_bytes = self.feed.bytes();
@@ -71,7 +71,7 @@ impl Shared {
         self.store.working_memory().process_size()
     }
 
-    /// The counted memory beside the resident memory and its limit.
+    /// The counted memory, the resident memory and the process's limit, for defragmentation.
     pub fn heap_use(&self, status: &Status) -> HeapUse {
         let parts = self.memory_parts(status);
         HeapUse {

@@ -1,13 +1,18 @@
-//! Publish and subscribe: messages to the clients of this node, and to the other nodes over the
-//! links.
+//! Publish and subscribe across nodes. A subscriber must get a message whichever node the publisher
+//! has used.
 //!
-//! All publishers share the lock of the table of listeners. Lock order: that of the held messages,
-//! this one, that of a client's messages, then that of a loop's mailbox. Nothing else is waited
-//! for while it is held.
+//! PUBLISH sends a *direct* message over the links, without the log. A *logged* message, as from a
+//! script, is delivered by each node when it applies the entry. To keep a client's order between
+//! the two kinds, its node sends a *marker* among the direct messages at the position of the entry.
+//! The same links carry *notes*, by which members announce their zone and settings.
+//!
+//! All publishers share the lock of the table of listeners. The lock order is: the held messages,
+//! the table of listeners, a client's messages, a loop's mailbox. A thread that holds the table
+//! waits for nothing else.
 //!
 //! # The path of a message
 //!
-//! 1. SUBSCRIBE: `src/protocol/command/pubsub.rs:subscribe` notes the channel in the session, and
+//! 1. SUBSCRIBE: `src/protocol/command/pubsub.rs:subscribe` notes the connection's channel, and
 //!    `src/node/state/subscriptions.rs:listen` notes the client in the node's table
 //!    (`src/service/pubsub/subscriptions.rs:change`). With `--io threads` the client moves to a
 //!    poll loop (`src/node/frontend/threads.rs:move_to_a_loop`).
@@ -43,8 +48,8 @@ use super::shared::Shared;
 use super::subscriptions::{Audience, ClientListeners, ClientSubscriptions, Sent};
 use crate::clients::pushes::Said;
 
-/// Sends commands to the clients that use MONITOR: those of the client at `address`, if it is
-/// this node's, and those of its scripts.
+/// Sends commands to the clients that use MONITOR. `address` is that of the client that has sent
+/// them, if it is connected to this node. Commands of scripts show `lua` instead.
 pub fn show(shared: &Shared, address: Option<&str>, lines: &[MonitorLine]) {
     let micros = wall_micros();
     let (seconds, micros) = (micros / 1_000_000, micros % 1_000_000);
@@ -60,7 +65,9 @@ pub fn show(shared: &Shared, address: Option<&str>, lines: &[MonitorLine]) {
 /// Answers PUBLISH and PUBSUB.
 pub fn answer(shared: &Shared, question: &NodeRequest) -> Reply {
     match (question, SubscribersQuery::of(question)) {
-        (NodeRequest::Publish(it), _) => Reply::Integer(publish(shared, it) as i64),
+        (NodeRequest::Publish(publication), _) => {
+            Reply::Integer(publish(shared, publication) as i64)
+        }
         // The table knows this number without a visit to each pattern.
         (_, Some(SubscribersQuery::Patterns) | None) => {
             Reply::Integer(shared.pubsub.counts()[1] as i64)
@@ -107,8 +114,8 @@ fn relay(shared: &Shared, publication: &Publication) {
     }
 }
 
-/// Marks the position of an own entry among this node's direct messages. Unless the other members
-/// wait for the marker, it leaves only with the next such message.
+/// Marks the position of this node's entry among its direct messages. Unless the other members wait
+/// for the marker, the marker leaves only with the next direct message.
 pub fn mark_entry(shared: &Shared, entry: Index, is_awaited: bool) {
     let mut sent = shared.pubsub.sent.lock();
     sent.marker = Some(Marker(entry));
@@ -123,12 +130,12 @@ fn send_marker(shared: &Shared, sent: &mut Sent) {
     }
 }
 
-/// Holds back the messages of an entry, until the earlier direct ones of its proposer have come.
+/// Holds back the messages of an entry until its proposer's earlier direct messages have arrived.
 pub fn await_marker(shared: &Shared, proposer: NodeId, entry: Index) {
     change_order(shared, |order| order.await_marker(shared.clock.now(), proposer, entry));
 }
 
-/// Releases the direct messages that wait for the entries up to this one.
+/// Releases the direct messages that wait for the entries up to `entry`.
 pub fn note_applied(shared: &Shared, entry: Index) {
     change_order(shared, |order| order.applied(entry));
 }
@@ -142,8 +149,11 @@ pub fn release_overdue(shared: &Shared) {
 fn change_order(shared: &Shared, change: impl FnOnce(&mut MessageOrder<(Audience, Publication)>)) {
     let mut order = shared.pubsub.order.lock();
     change(&mut order);
-    order.release(shared.clock.now(), &mut |(audience, it)| _ = deliver_now(shared, audience, &it));
-    // Pairs with `deliver_in_order`: no message bypasses the lock before these are delivered.
+    order.release(shared.clock.now(), &mut |(audience, message)| {
+        _ = deliver_now(shared, audience, &message)
+    });
+    // Pairs with the load in `deliver_in_order`: no message bypasses the lock before the released
+    // messages are delivered.
     shared.pubsub.is_holding.store(order.is_holding(), Ordering::Release);
 }
 
@@ -166,7 +176,7 @@ pub fn announce_settings(shared: &Shared) {
 }
 
 fn send_note(shared: &Shared, note: fn(&Shared) -> String) {
-    // Of two concurrent changes, the later one must also be the later note.
+    // Of two concurrent changes, the later change must also send the later note.
     let _in_order = shared.pubsub.sent.lock();
     let publication = SentinelChannel::Host.message(note(shared));
     shared.core.relay(&Arc::new(Relayed { boot: shared.boot.id(), number: 0, publication }));
@@ -191,8 +201,10 @@ pub fn first_notes(shared: &Shared) -> Vec<Arc<Relayed>> {
     let zone = shared.zone_of(shared.id).map(|zone| format!("zone {zone}"));
     let settings = Some(settings_note(shared));
     // Older releases ignore a note on this channel that is no address.
-    let notes =
-        [ports, zone, settings].into_iter().flatten().map(|it| SentinelChannel::Host.message(it));
+    let notes = [ports, zone, settings]
+        .into_iter()
+        .flatten()
+        .map(|note| SentinelChannel::Host.message(note));
     notes
         .map(|publication| Arc::new(Relayed { boot: shared.boot.id(), number: 0, publication }))
         .collect()
@@ -254,8 +266,8 @@ pub fn tell_changes(shared: &Shared, writer: &Writer, positions: Range<usize>) {
     }
 }
 
-/// Closes the listeners of keyspace notifications, because this node has had no memory for some.
-/// Like those that do not read, they then know that they have missed messages.
+/// Closes the listeners of keyspace notifications, because this node had no memory for some
+/// notifications. The closed connection tells a listener that it has missed messages.
 pub fn close_keyspace_listeners(shared: &Shared) {
     let listeners = shared.pubsub.subscriptions.read().keyspace_listeners();
     for client in listeners.iter().filter(|client| !client.is_evicted()) {
@@ -278,7 +290,8 @@ pub fn deliver(shared: &Shared, publication: &Publication) -> usize {
     deliver_in_order(shared, None, Audience::All, publication)
 }
 
-/// Delivers a message after the held ones of its path. Returns the number of its listeners.
+/// Delivers a message after the held messages from the same sender. Returns its number of
+/// listeners.
 fn deliver_in_order(
     shared: &Shared,
     from: Option<NodeId>,
@@ -306,7 +319,7 @@ fn deliver_now(shared: &Shared, audience: Audience, publication: &Publication) -
     tell(shared, table, |subscriptions, tell| subscriptions.publish(publication, tell))
 }
 
-/// Lets `say` deliver messages, and closes clients that do not read theirs.
+/// Lets `say` deliver messages to the listeners in `table`, and closes those that do not read.
 fn tell<T>(
     shared: &Shared,
     table: &RwLock<ClientSubscriptions>,
@@ -325,7 +338,7 @@ fn tell<T>(
             client.address.ip()
         ));
     }
-    // Each of these clients may be below its limit, and all together above theirs.
+    // Each client may be below its own limit while all clients together exceed theirs.
     if memory.is_over() {
         shared.clients.evict_excess();
     }

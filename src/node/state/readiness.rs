@@ -15,7 +15,8 @@ use super::shared::Shared;
 const LAG_MAX: Duration = Duration::from_secs(5);
 
 impl Shared {
-    /// Waits until the log has its id. `None` if the node stops first.
+    /// Waits until the cluster is founded, which gives the log its id. `None` if the node stops
+    /// first.
     pub fn await_founding(&self) -> Option<Founding> {
         loop {
             let is_stopping = self.stop.wait_for(Duration::from_millis(50));
@@ -36,8 +37,8 @@ impl Shared {
         self.samples.lag.note(Instant::now(), self.store.applied(), status.lag_target)
     }
 
-    /// True if the store has all that the cluster had when this node started, and has only a small
-    /// lag since.
+    /// True if the store has all entries that the cluster had when this node started, and lags only
+    /// a little now.
     pub fn has_caught_up(&self, status: &Status) -> bool {
         self.store.applied() >= status.awaited && self.lag(status) <= LAG_MAX && !self.is_outside()
     }

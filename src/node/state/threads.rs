@@ -37,7 +37,7 @@ pub(crate) fn spawn(
     spawned.map_err(|e| Fatal::Io(format!("cannot start a thread: {e}")))
 }
 
-/// The readers of a node that is being built.
+/// The readers of cold values for a node that is still being built. Their threads start on demand.
 pub(crate) fn readers(node: Weak<Shared>, store: Arc<Store>) -> Readers {
     let start = move |number: usize| {
         let shared = node.upgrade()?;

@@ -40,7 +40,7 @@ use crate::threading::waiter::Waiter;
 use harness::{ask, start, wait_until_it_serves};
 use time::{SOON, eventually, in_time};
 
-/// A client's session without a socket. It knows which values its own key may hold.
+/// A client without a socket. It knows which values its own key may hold.
 struct TestClient<'a> {
     shared: &'a Shared,
     key: String,
@@ -188,7 +188,7 @@ fn every_request_that_waits_when_the_node_ends_is_answered() {
 
 const MEMBERS: u32 = 64;
 
-/// The only node that may lead in a term: another one in each of many successive terms.
+/// The only node that may lead in a term. Successive terms have different leaders.
 fn leader_of(term: u64) -> NodeId {
     NodeId(2 + (term % u64::from(MEMBERS - 1)) as u32)
 }

@@ -1,10 +1,12 @@
-//! The apply thread: the only writer of the store's base while the node runs. It applies committed
-//! entries in order, and sends each outcome to the client of this node that waits for it. A client
-//! is woken once for its whole pipeline. (Eventual writes reach the store's overlay on the thread
-//! whose turn stamped or received them.)
+//! The thread `apply`, which runs the Raft state machine. It applies committed entries to the store
+//! in order, and sends each outcome to the client of this node that waits for it. A client is woken
+//! once for its whole pipeline. The changes also go to subscribers, blocked clients and the feed.
 //!
-//! If an entry needs a value that the disk cannot give, the thread holds all later entries back. It
-//! goes on when repair has healed the value, or has brought a peer's state.
+//! This thread is the only writer of the store's *base*, the state that the log defines. Eventual
+//! writes that are not in the log yet lie in an *overlay*, which other threads write.
+//!
+//! If an entry needs a value that is damaged on the disk, the thread holds all later entries back.
+//! It goes on when repair has healed the value, or has brought a peer's state.
 
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
@@ -45,7 +47,8 @@ const LATE_WRITES: &str = "Eventual writes to missing keys were refused, because
 const SNAPSHOT_NEEDS_RESTART: &str =
     "the leader's snapshot takes too much memory beside the old data: the next start loads it";
 
-/// Applies until the node ends. It takes the watchdog over from the `feeder` of the start.
+/// Applies entries until the node ends. The thread takes over systemd's watchdog from `feeder`,
+/// which has fed it during the start.
 pub fn run(shared: &Shared, mut writer: Writer, jobs: &Receiver<ApplyJob>, feeder: Option<Feeder>) {
     shared.store.timer.report_to(Arc::clone(&shared.executions) as _);
     cache::open(shared);
@@ -74,7 +77,8 @@ pub fn run(shared: &Shared, mut writer: Writer, jobs: &Receiver<ApplyJob>, feede
             ApplyJob::CollectGarbage => applier.collect_garbage(),
             ApplyJob::Heal(copies) => applier.heal(copies),
             ApplyJob::Barrier(reply_to) => _ = reply_to.send(()),
-            // Without this group's part the backup times out.
+            // The state is incomplete, so take no snapshot. Without this group's part the backup
+            // times out.
             ApplyJob::TakeSnapshot(_) if applier.writer.is_torn() => {}
             ApplyJob::TakeSnapshot(id) => {
                 let snapshot = Box::new(applier.writer.snapshot());
@@ -99,7 +103,7 @@ pub fn run(shared: &Shared, mut writer: Writer, jobs: &Receiver<ApplyJob>, feede
         while applier.tend() && jobs.is_empty() {}
         applier.defragment_until_next(jobs);
     }
-    // Otherwise their clients would wait until their time-out.
+    // Refuse the parked reads, or their clients would wait until their time-out.
     let mut answers = Answers::default();
     reads.refuse_all(&mut answers);
     answers.deliver();
@@ -114,9 +118,10 @@ struct Applier<'a> {
     done: Vec<(RequestId, Answer)>,
     /// True after an entry could not be applied. The node is about to stop.
     failed: bool,
+    /// The work that waits for the repair of a damaged value.
     held: HeldWork,
     look_ahead: LookAhead,
-    /// The feature level in the directory's identity.
+    /// The feature level that is recorded in the data directory.
     noted: Option<Level>,
     /// The latest digest that the snapshot thread still computes.
     digest: Weak<StateDigest>,
@@ -124,13 +129,15 @@ struct Applier<'a> {
     residency: ResidencyDriver<'a>,
     defrag: DefragDriver<'a>,
     layout_news: LayoutNews,
-    /// The latest state that the replica was told.
+    /// Whether keys can be evicted, as last reported to the replica.
     evictable: Evictable,
-    /// The bytes of the entries since it has last renewed the window of the indexes.
+    /// The bytes of the entries since the last call of `renew_index_window` that measured the
+    /// store.
     unmeasured_bytes: u64,
 }
 
-/// Who wanted the changes when an entry began. For a later subscriber its changes are unknown.
+/// The kinds of subscribers that wanted the changes when an entry began. The entry's changes are
+/// not recorded for a subscriber that comes later.
 #[derive(Clone, Copy)]
 struct Subscribers {
     notifications: bool,
@@ -192,7 +199,7 @@ impl<'a> Applier<'a> {
         }
     }
 
-    /// Replaces damaged values, and goes on with the work that they have held up.
+    /// Replaces damaged values, and goes on with the work that has waited for them.
     fn heal(&mut self, copies: Vec<GoodCopy>) {
         copies.into_iter().for_each(|good| _ = self.writer.take_copy(good));
         while let Some(work) = self.held.retry(&self.writer) {
@@ -222,12 +229,12 @@ impl<'a> Applier<'a> {
             return;
         }
         let core = &self.shared.core;
-        // Sends to `snapshots` fail only if the snapshot thread has ended, and then the node stops.
         match work {
             ApplyWork::Entries(entries) => match self.apply_entries(&entries) {
                 Ok(took) => {
                     core.stages.apply.note(took);
-                    // Before the answers: a client's write after CONFIG SET must not get OOM.
+                    // Do this before the answers: a client's write after CONFIG SET must not get
+                    // OOM.
                     self.note_evictable();
                     self.renew_index_window(&entries);
                     core.applied(&mut self.done);
@@ -247,7 +254,8 @@ impl<'a> Applier<'a> {
                     self.shared.stop.fail(Fatal::Io(format!("replaying the log: {error}")));
                 }
             },
-            // The log relies on the snapshot by now, and is written before the node ends.
+            // The snapshot was too large to load, so a restart loads it. The log relies on the
+            // snapshot by now, and is written before the node ends.
             ApplyWork::Restore(snapshot) if snapshot.is_outline() => {
                 self.failed = true;
                 self.shared.boot.trace().complete();
@@ -300,13 +308,15 @@ impl<'a> Applier<'a> {
         }
     }
 
-    /// Measures the store before the entries have used up the window of the indexes. Otherwise
-    /// writes would wait for the next heartbeat, however fast the indexes are.
+    /// Measures the store before the entries have used up the write window of the indexes: the
+    /// bytes that the replica admits per measurement. Otherwise writes would wait for the next
+    /// heartbeat, however fast the indexes are.
     fn renew_index_window(&mut self, entries: &[Entry]) {
         if !self.writer.has_indexes() {
             return;
         }
-        self.unmeasured_bytes += entries.iter().map(|it| it.encoded_len() as u64).sum::<u64>();
+        self.unmeasured_bytes +=
+            entries.iter().map(|entry| entry.encoded_len() as u64).sum::<u64>();
         let window = self.shared.store.index_write_window();
         if window.is_some_and(|window| self.unmeasured_bytes >= window.bytes / 4) {
             self.unmeasured_bytes = 0;
@@ -323,7 +333,7 @@ impl<'a> Applier<'a> {
             return;
         }
         let Some(founding) = self.writer.founding() else { return };
-        // This is rare, and the log has both already.
+        // This write is rare. It may fail on a full disk, because the log has both values already.
         match self.shared.boot.record_cluster(founding, level) {
             Ok(true) => self.noted = Some(level),
             Ok(false) => {}
@@ -331,7 +341,7 @@ impl<'a> Applier<'a> {
         }
     }
 
-    /// Lets the writer note the changes that anybody wants now.
+    /// Tells the writer which changes to record for the present subscribers, and returns those.
     fn subscribe(&mut self) -> Subscribers {
         let Shared { core, pubsub, feed, store, groups, .. } = self.shared;
         let wanted = Subscribers {
@@ -342,7 +352,8 @@ impl<'a> Applier<'a> {
         };
         let is_heard_elsewhere = groups.wants_changes.load(Ordering::SeqCst);
         let is_heard = wanted.notifications || is_heard_elsewhere;
-        // Another group names its classes only when it fetches the events.
+        // Another group names its classes of events only when it fetches them, so record subkeys
+        // too.
         self.writer.want_subkeys(is_heard_elsewhere || is_heard && pubsub.wants_subkeys());
         self.writer.want_changes(is_heard || wanted.feed || wanted.caches);
         self.writer.want_deltas(wanted.feed && feed.wants_deltas());
@@ -381,8 +392,10 @@ impl<'a> Applier<'a> {
         }
     }
 
-    /// Sends the notifications and messages of the latest entry. Those that each node delivers by
-    /// itself go out if the entry `is_news`. `proposer` is the other node that has proposed it.
+    /// Sends the notifications and messages of the latest entry.
+    ///
+    /// `proposer` is the other node that has proposed the entry. `is_news` is false while the node
+    /// catches up after its start: messages of other nodes' entries are then not delivered.
     fn send_messages(
         &self,
         wanted: Subscribers,
@@ -414,7 +427,7 @@ impl<'a> Applier<'a> {
             pubsub::mark_entry(self.shared, index, needs_marker);
         } else if needs_marker
             && is_news
-            && let Some(proposer) = proposer.filter(|it| *it != self.shared.id)
+            && let Some(proposer) = proposer.filter(|node| *node != self.shared.id)
         {
             pubsub::await_marker(self.shared, proposer, index);
         }
@@ -434,7 +447,8 @@ impl<'a> Applier<'a> {
         pubsub::note_applied(self.shared, index);
     }
 
-    /// Tells other groups what they wait for of the latest entry. This node may have proposed it.
+    /// Passes the latest entry's changes and messages to the other groups that wait for them.
+    /// `is_own` is true if this node has proposed the entry.
     fn tell_other_groups(&self, is_own: bool) {
         let (groups, filled) = (&self.shared.groups, self.writer.filled());
         // A watch sets the flag and then reads the slot, whose lock this thread has just held.
@@ -461,8 +475,8 @@ impl<'a> Applier<'a> {
             let digest = digest.get();
             return self.shared.core.step([Input::CheckpointApplied { index, digest }]);
         }
-        // A digest keeps the long values of its moment in memory. So while the snapshot thread
-        // still computes an earlier one, skip this checkpoint.
+        // A pending digest keeps the long values of its checkpoint in memory. So while the snapshot
+        // thread still computes an earlier digest, skip this checkpoint.
         if self.digest.upgrade().is_none() {
             let digest = Arc::new(digest);
             self.digest = Arc::downgrade(&digest);
@@ -509,7 +523,8 @@ impl<'a> Applier<'a> {
             if !self.writer.mass_deletions().is_empty() {
                 flushes::note(self.shared, &self.writer, is_news);
             }
-            // After each entry: a node that starts gets much of its log at once.
+            // Free garbage after each entry, not each batch: a starting node gets much of its log
+            // at once.
             if let Some(garbage) = self.writer.take_garbage() {
                 let hold = garbage.is_large().then(|| self.snapshots.begin_freeing());
                 self.shared.files.submit(SnapshotWork::Free(garbage));
@@ -517,7 +532,7 @@ impl<'a> Applier<'a> {
                     self.shared.files.submit(SnapshotWork::Discard(Box::new(hold)));
                 }
             }
-            // Before the client that has made the changes gets its answer.
+            // Publish the changes before the client that has made them gets its answer.
             let proposer = other_proposer(entry, own);
             self.publish_changes(subscribers, proposer);
             self.send_messages(subscribers, proposer, own.is_some(), is_news);
@@ -539,7 +554,7 @@ impl<'a> Applier<'a> {
             }
         }
         self.load_ahead(&[]);
-        // A panic or a malformed entry leaves its note for the next start.
+        // Only a panic or a malformed entry skips this, and so leaves its index for the next start.
         start_trace.note_entry(None);
         Ok(begun.elapsed())
     }

@@ -1,6 +1,9 @@
-//! The two threads of `--archive`, which drive the uploaders of
-//! [`nodesync_persistence::archive::upload`]. Entries have a thread of their own, so that they
-//! never wait for a snapshot. No other thread waits for either, so an outage stops no write.
+//! The two threads of `--archive`, which copy the log and the snapshots to an object store, so that
+//! a lost cluster can be restored.
+//!
+//! The uploaders of [`nodesync_persistence::archive::upload`] make the decisions, and these threads
+//! drive them. Entries have a thread of their own, so that they never wait for a snapshot. No other
+//! thread waits for either, so an outage of the archive stops no write.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,8 +23,8 @@ use crate::state::archive::{Archive, ArchiveProgress};
 use crate::state::shared::Shared;
 use crate::threading::waiter::Waiter;
 
-/// The time between two uploads of entries. The other second of the promised two is for the
-/// archive's latency, and for noticing that the leader is gone.
+/// The time between two uploads of entries. An entry should be archived within two seconds. The
+/// other second is for the archive's latency, and for noticing that the leader is gone.
 const ROUND: Duration = Duration::from_secs(1);
 
 /// The interval at which the threads look for a new leader or a new snapshot.
@@ -32,9 +35,10 @@ const OBJECT_BYTES: (u64, u64) = (1 << 20, 8 << 20);
 
 /// Uploads entries until the node ends.
 pub fn run_entries(shared: &Shared, archive: &Archive) {
-    let Some(mut member) = Member::await_founding(shared) else { return };
+    let Some(mut member) = LocalMember::await_founding(shared) else { return };
     let mut uploader = EntryUploader::new(member.folder(archive), schedule(shared, archive));
-    // A new cluster would overwrite its head before it has its level, which a locked store refuses.
+    // Wait for the feature level. A new cluster would otherwise overwrite the archive's head, which
+    // a store with an object lock refuses.
     while shared.core.awaits_level() && !shared.stop.wait_for(PAUSE) {}
     let (waiter, mut is_stopping) = (Arc::<Waiter>::default(), false);
     // The log of a node that has failed may be wrong.
@@ -51,7 +55,8 @@ pub fn run_entries(shared: &Shared, archive: &Archive) {
             Next::Pause if is_stopping => thread::sleep(PAUSE / 5),
             Next::Pause => is_stopping = shared.stop.wait_for(PAUSE),
             Next::Read => {
-                // The entries wait meanwhile. A working cluster needs less for a round trip.
+                // No entry is uploaded during this read. A working cluster answers it well within
+                // the reply timeout.
                 let deadline = shared.clock.now() + shared.core.timeouts().reply;
                 if let Answer::MayRead = shared.core.ask_and_wait(Request::Read, &waiter, deadline)
                 {
@@ -64,7 +69,7 @@ pub fn run_entries(shared: &Shared, archive: &Archive) {
 
 /// Uploads snapshots and deletes old history until the node ends.
 pub fn run_snapshots(shared: &Shared, archive: &Archive) {
-    let Some(mut member) = Member::await_founding(shared) else { return };
+    let Some(mut member) = LocalMember::await_founding(shared) else { return };
     let (mut uploader, mut next) = (None, Next::Pause);
     while !shared.stop.wait_for(if next == Next::Step { Duration::ZERO } else { 2 * PAUSE }) {
         let Some(head) = archive.progress.lock().head else {
@@ -89,7 +94,7 @@ fn schedule(shared: &Shared, archive: &Archive) -> Schedule {
     }
 }
 
-/// Changes the progress, and logs the news.
+/// Changes the progress that INFO shows, and logs failures, recoveries and new snapshots.
 fn publish(shared: &Shared, archive: &Archive, change: &dyn Fn(&mut ArchiveProgress)) {
     let mut progress = archive.progress.lock();
     let old = progress.clone();
@@ -117,22 +122,23 @@ fn publish(shared: &Shared, archive: &Archive, change: &dyn Fn(&mut ArchiveProgr
     if let (None, Some(reason)) = (old.refused_deletion, new.refused_deletion) {
         log::warn!(target: "NodeSync", "Expired objects stay in the archive for now: {reason}");
     }
-    if let Some(name) = new.newest.filter(|it| it.node == shared.id && old.newest != new.newest) {
+    if let Some(name) = new.newest.filter(|name| name.node == shared.id && old.newest != new.newest)
+    {
         log::info!(target: "NodeSync", "The archive has the snapshot at index {}", name.index);
     }
 }
 
-/// This node, as an uploader needs it.
-struct Member<'a> {
+/// The uploaders' access to this node's log, snapshots and status.
+struct LocalMember<'a> {
     shared: &'a Shared,
     founding: Founding,
     reader: FileLogReader,
 }
 
-impl Member<'_> {
-    /// Waits until the log has its id. `None` if the node stops first.
-    fn await_founding(shared: &Shared) -> Option<Member<'_>> {
-        Some(Member {
+impl LocalMember<'_> {
+    /// Waits until the cluster is founded. `None` if the node stops first.
+    fn await_founding(shared: &Shared) -> Option<LocalMember<'_>> {
+        Some(LocalMember {
             shared,
             founding: shared.await_founding()?,
             reader: shared.files.new_log_reader(),
@@ -149,7 +155,7 @@ impl Member<'_> {
     }
 }
 
-impl LocalData for Member<'_> {
+impl LocalData for LocalMember<'_> {
     fn read_committed(&mut self, first: Index, bytes_max: usize) -> Option<Vec<Entry>> {
         self.shared.core.read_committed(&mut self.reader, first, bytes_max).ok()
     }
@@ -163,7 +169,8 @@ impl LocalData for Member<'_> {
     }
 
     fn pin(&mut self, index: Index) -> io::Result<Arc<Pinned>> {
-        self.shared.files.snapshots().pin(self.shared.files.snapshots().find(index)?)
+        let snapshots = self.shared.files.snapshots();
+        snapshots.pin(snapshots.find(index)?)
     }
 
     fn retention_space(&mut self) -> u64 {

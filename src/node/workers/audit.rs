@@ -1,8 +1,10 @@
-//! The thread `audit` appends the lines of `--audit-log` to their file.
+//! The thread `audit` appends the lines of `--audit-log` to their file. Connections only queue
+//! their lines, so a slow file delays no client.
 //!
 //! The file stays open, because the reader of a named pipe takes a close for the end. It is opened
 //! anew once its path names another file, so a rotation needs no signal. The thread does not use
-//! the node's log: `CONFIG SET loglevel` could silence that, and other lines could fill its queue.
+//! the node's log: `CONFIG SET loglevel` could silence that log, and other lines could fill its
+//! queue.
 
 use std::fs::{self, File, Metadata};
 use std::io::{self, ErrorKind, Write};
@@ -24,7 +26,7 @@ use crate::threading::stop::Fatal;
 /// The time between two batches.
 const INTERVAL: Duration = Duration::from_millis(50);
 
-/// The period of the quotas.
+/// The period after which the audit log's quotas of lines begin anew.
 const PERIOD: Duration = Duration::from_secs(10);
 
 /// The longest time that a stop waits for the last lines. A pipe may have no reader.
@@ -40,7 +42,7 @@ impl AuditFile {
     /// Opens the file, if the node has an audit log.
     ///
     /// # Errors
-    /// It cannot be written.
+    /// The file cannot be written.
     pub fn open(config: &Config) -> Result<Option<AuditFile>, Fatal> {
         let Some(path) = &config.audit_log else { return Ok(None) };
         let name = path.display();
@@ -48,7 +50,8 @@ impl AuditFile {
         Ok(Some(AuditFile { path: path.clone(), file: open(path).map_err(failed)? }))
     }
 
-    /// Moves bytes to the file. After an error the rest stays, so that no line is torn or repeated.
+    /// Moves bytes to the file. After an error the unwritten bytes stay, so that no line is torn or
+    /// repeated.
     fn append(&mut self, bytes: &mut Vec<u8>) -> io::Result<()> {
         if !bytes.is_empty() && self.is_rotated() {
             self.file = open(&self.path)?;
@@ -63,7 +66,8 @@ impl AuditFile {
     }
 
     fn is_rotated(&self) -> bool {
-        let identity = |found: io::Result<Metadata>| found.ok().map(|it| (it.dev(), it.ino()));
+        let identity =
+            |found: io::Result<Metadata>| found.ok().map(|file| (file.dev(), file.ino()));
         self.path != Path::new("-")
             && identity(fs::metadata(&self.path)) != identity(self.file.metadata())
     }
@@ -76,7 +80,8 @@ fn open(path: &Path) -> io::Result<File> {
     File::options().append(true).create(true).mode(0o640).open(path)
 }
 
-/// The running thread. It ends after all others, whose last sessions may still record events.
+/// The running thread. It ends after all other threads, whose last connections may still record
+/// events.
 pub struct AuditThread {
     thread: thread::JoinHandle<()>,
     stop: Sender<()>,
@@ -131,7 +136,8 @@ fn run(
             }
             note => note.is_ok(),
         };
-        // While the file takes nothing, the used quotas bound the waiting lines.
+        // While the file takes no bytes, begin no new period: the used quotas then bound the
+        // waiting lines.
         if is_last || unwritten.is_empty() && period_start.elapsed() >= PERIOD {
             log.end_period(shared.core.time());
             period_start = Instant::now();

@@ -1,5 +1,10 @@
-//! One node's scheduled backups, among those of other nodes and clusters in the same place.
-//! `backup_names.rs` has the rules that tell them apart.
+//! Decides which scheduled backups a node may delete. Other nodes and clusters, including a copy of
+//! this one, may write to the same directory or bucket, and their backups must stay.
+//!
+//! The backups of one data directory form a *series*, whose id is in each file name
+//! (`backup_names.rs`). A node deletes only its own series, and ended series of its predecessors,
+//! which it *inherits*. A node that finds itself at new addresses may be a copy. It begins a new
+//! series, and inherits nothing until an operator confirms the move.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Write};
@@ -26,15 +31,16 @@ use crate::state::shared::Shared;
 /// The file in the data directory with the id of the series, and then the latest addresses.
 const RECORD: &str = "backup-series";
 
-/// Its last line if the series may inherit. Release 0.4.0 takes that for a further address.
+/// The record's last line if the series may inherit. Release 0.4.0 reads it as a further address.
 const INHERITS: &str = "inherits";
 
-/// The pause between two looks at the links, and the number of looks while there is a leader.
+/// The pause between two checks of the links in [`has_moved`].
 const LINK_PAUSE: Duration = Duration::from_millis(100);
+/// The most of those checks. Only the checks while there is a leader count.
 const LINK_LOOKS: u32 = 100;
 
 /// The backups of this node.
-pub struct Series<'a> {
+pub struct BackupSeries<'a> {
     shared: &'a Shared,
     plan: &'a BackupPlan,
     pub store: Arc<dyn ObjectStore>,
@@ -42,26 +48,27 @@ pub struct Series<'a> {
     id: u64,
     /// False from a move until its confirmation.
     may_inherit: bool,
-    /// The lines after the id in its record.
+    /// The lines after the id in [`RECORD`].
     recorded: Vec<String>,
-    /// In the order of their deletion: the inherited ones, and then its own from the oldest on.
+    /// The backups in the order of their deletion: the inherited ones, then its own from the oldest
+    /// on.
     files: Vec<Object>,
-    /// True if the place has backups of a predecessor.
+    /// True if the destination has backups of a predecessor.
     has_predecessor: bool,
-    /// The names without ids whose content is of this cluster.
+    /// The file names without ids whose content has shown that they are of this cluster.
     verified: BTreeSet<String>,
-    /// True if they share the volume of the data directory.
+    /// True if the backups share the volume of the data directory.
     is_local: bool,
 }
 
-impl<'a> Series<'a> {
+impl<'a> BackupSeries<'a> {
     /// Finds the backups, and removes those that an earlier process has left unfinished.
     pub fn open(
         shared: &'a Shared,
         plan: &'a BackupPlan,
         store: Arc<dyn ObjectStore>,
         founding: Founding,
-    ) -> io::Result<Series<'a>> {
+    ) -> io::Result<BackupSeries<'a>> {
         let record = FileDisk::new(&shared.config.dir).read(RECORD).unwrap_or_default();
         let LocationRecord { number, addresses: recorded } = LocationRecord::parse(&record);
         let id = number.unwrap_or(founding.id);
@@ -69,7 +76,7 @@ impl<'a> Series<'a> {
         let has_moved = has_moved(shared, addresses)?;
         let may_inherit = !has_moved && (id == founding.id || addresses.len() < recorded.len());
         let (files, has_predecessor, verified, is_local) = Default::default();
-        let mut series = Series {
+        let mut series = BackupSeries {
             shared,
             plan,
             store,
@@ -89,7 +96,8 @@ impl<'a> Series<'a> {
             series.id = getrandom::u64().map_err(io::Error::other)?;
         }
         series.remove_unfinished()?;
-        // A bucket that only takes uploads still gets its backups. `add` reports this.
+        // A bucket that allows uploads but no listing still gets its backups. `add` reports the
+        // error.
         if series.list().is_err() {
             series.publish();
         }
@@ -100,7 +108,8 @@ impl<'a> Series<'a> {
     /// True if another directory has written backups under this node's id.
     fn is_id_taken(&self) -> io::Result<bool> {
         let names = self.names();
-        let is_taken = |name: &String| names.writer_of(name).is_some_and(|it| it.0 == names.node);
+        let is_taken =
+            |name: &String| names.writer_of(name).is_some_and(|writer| writer.0 == names.node);
         match self.store.children("") {
             Err(error) if is_refusal(&error) => Ok(false),
             found => Ok(found?.iter().any(is_taken)),
@@ -125,7 +134,7 @@ impl<'a> Series<'a> {
         }
     }
 
-    /// Looks at the files again.
+    /// Lists the destination again, and sorts out this node's own and inherited backups.
     fn list(&mut self) -> io::Result<()> {
         let device = |path: &Path| path.metadata().ok().map(|it| it.dev());
         self.is_local = device(&self.plan.dir) == device(&self.shared.config.dir);
@@ -143,13 +152,17 @@ impl<'a> Series<'a> {
             }
         }
         self.has_predecessor = !earlier.is_empty();
-        // A new directory has no former addresses, but its archive may know that it is in a copy.
-        let archive = self.shared.archive.as_ref().map(|it| it.progress.lock().move_status);
-        let may_inherit = self.may_inherit && archive.is_none_or(|it| it == MoveStatus::None);
-        earlier.retain(|_, it| may_inherit && has_ended(it, &own, self.plan.every, now));
+        // A new directory has no former addresses, but the archive may know that the cluster is a
+        // copy.
+        let archive =
+            self.shared.archive.as_ref().map(|archive| archive.progress.lock().move_status);
+        let may_inherit =
+            self.may_inherit && archive.is_none_or(|status| status == MoveStatus::None);
+        earlier.retain(|_, series| may_inherit && has_ended(series, &own, self.plan.every, now));
         self.files = earlier.into_values().flatten().collect();
         self.files.sort_by(|one, other| one.name.cmp(&other.name));
-        // A file from a clock that was ahead must not outlive the later ones.
+        // A file that is dated in the future, by a wrong clock, must be deleted before the later
+        // backups.
         let latest = self.next_name();
         own.sort_by_key(|file| file.name <= latest);
         self.files.append(&mut own);
@@ -157,12 +170,13 @@ impl<'a> Series<'a> {
         Ok(())
     }
 
-    /// The backups of all nodes, by name. The place may also hold an archive, which is not listed.
+    /// The backups of all nodes, by name. The destination may also hold an archive, which is not
+    /// listed.
     fn objects(&self) -> io::Result<Vec<Object>> {
         let children = self.store.children("")?;
         let backups = children.iter().filter(|name| series_of(name).is_some());
         let years: BTreeSet<&str> =
-            backups.filter_map(|it| it.split_inclusive('-').next()).collect();
+            backups.filter_map(|name| name.split_inclusive('-').next()).collect();
         let mut objects = Vec::new();
         for year in years {
             objects.append(&mut self.store.list(year, "")?);
@@ -176,11 +190,12 @@ impl<'a> Series<'a> {
         let read =
             || BackupFile::open(&mut self.store.get(name, 0).ok()?).ok()?.first_founding().ok()?;
         let layout = self.shared.store.layout();
-        let groups = layout.iter().flat_map(|it| it.groups.values()).map(|group| group.founding);
+        let groups =
+            layout.iter().flat_map(|layout| layout.groups.values()).map(|group| group.founding);
         read().is_some_and(|found| groups.chain([self.founding]).any(|own| own.id == found.id))
     }
 
-    /// The age of the newest backup. Without any, it is that of the cluster.
+    /// The age of the newest backup, or of the cluster if there is no backup.
     pub fn age(&self) -> Duration {
         let since = self.files.last().map_or(self.founding.at_ms, |file| file.modified.0);
         // A time far ahead is wrong, and proves no recent backup either.
@@ -196,7 +211,8 @@ impl<'a> Series<'a> {
         let node = self.shared.id;
         // Ids may repeat between groups. The node in the later group then adds its group.
         let has_namesake = |layout: &Arc<Layout>| {
-            let mut members = layout.groups.range(..layout.own).flat_map(|(_, it)| &it.members);
+            let mut members =
+                layout.groups.range(..layout.own).flat_map(|(_, group)| &group.members);
             members.any(|(other, _)| *other == node)
         };
         let group = self.shared.store.layout().filter(has_namesake).map(|layout| layout.own);
@@ -204,8 +220,8 @@ impl<'a> Series<'a> {
         BackupNames { log: self.founding.id, series: self.id, node, group, members }
     }
 
-    /// Takes in a new backup, and removes those beyond `--backup-keep`. If one must stay, as under
-    /// a retention lock, so do the younger ones until the next backup.
+    /// Records a new backup, and removes those beyond `--backup-keep`. If a backup cannot be
+    /// deleted, as under a retention lock, the younger ones also stay until the next backup.
     pub fn add(&mut self, name: String) {
         let error = self.remove_oldest(name).err().map(|error| error.to_string());
         let former = self.shared.backups.note_deletion(error.clone());
@@ -228,7 +244,7 @@ impl<'a> Series<'a> {
         (self.plan.keep..self.files.len()).try_for_each(|_| self.remove_first())
     }
 
-    /// Removes the unfinished files of its own series, and of those that it has inherited.
+    /// Removes the unfinished files of this series, and of the inherited ones.
     fn remove_unfinished(&self) -> io::Result<()> {
         if objects::is_s3(&self.plan.dir) {
             return Ok(());
@@ -236,7 +252,7 @@ impl<'a> Series<'a> {
         let (disk, own) = (FileDisk::new(&self.plan.dir), self.names().own_end());
         // Another cluster may be writing under a name without ids.
         let with_ids = self.files.iter().filter(|file| !self.verified.contains(&file.name));
-        let mut ends: BTreeSet<&str> = with_ids.filter_map(|it| series_of(&it.name)).collect();
+        let mut ends: BTreeSet<&str> = with_ids.filter_map(|file| series_of(&file.name)).collect();
         ends.insert(&own);
         for (name, _) in disk.list()? {
             if name.ends_with(UNFINISHED) && ends.iter().any(|end| name.contains(end)) {
@@ -259,12 +275,12 @@ impl<'a> Series<'a> {
     /// Deletes old backups while the node needs their space. The newest one always stays.
     pub fn give_way(&mut self) {
         let Shared { files, backups, log_limiter, .. } = self.shared;
-        let must_go = |it: &Self| {
-            it.is_local
-                && it.files.len() > 1
+        let must_go = |series: &Self| {
+            series.is_local
+                && series.files.len() > 1
                 && files.snapshots().volume.must_give_way(Expendable::OldBackups)
         };
-        // The operator may have moved the newest one away.
+        // List the files first: the operator may have moved the newest backup away.
         if must_go(self) && self.list().is_err() {
             self.files.clear();
             self.publish();
@@ -303,17 +319,14 @@ impl<'a> Series<'a> {
     fn publish(&self) {
         self.publish_move();
         let local = self.files.iter().rev().filter(|_| self.is_local).map(|file| file.len);
-        self.shared
-            .files
-            .snapshots()
-            .volume
-            .set_held(Expendable::OldBackups, local.clone().skip(1).sum());
+        let volume = &self.shared.files.snapshots().volume;
+        volume.set_held(Expendable::OldBackups, local.clone().skip(1).sum());
         let last_time = self.files.last().map_or(0, |file| file.modified.0 / 1000);
         self.shared.backups.note_files(local.sum(), last_time);
     }
 }
 
-/// True if the node has none of these addresses any more. It first waits for the links that may
+/// True if the node has none of its `former` addresses any more. First waits for the links that may
 /// still lead to one of them.
 fn has_moved(shared: &Shared, former: &[String]) -> io::Result<bool> {
     let mut looks = 0;

@@ -1,5 +1,8 @@
-//! The backup thread (`--backup-every`): writes a backup of the cluster into a directory or S3 now
-//! and then, and removes the oldest ones. The files are those of `nodesync backup`.
+//! The thread `backup`, which makes scheduled backups (`--backup-every`) without an outside job.
+//!
+//! It writes a backup of the cluster into a directory or S3, and then removes the oldest backups.
+//! The files have the format of `nodesync backup`. `backup_series.rs` tracks which files are this
+//! node's.
 
 use std::io;
 use std::sync::Arc;
@@ -12,7 +15,7 @@ use nodesync_persistence::archive::objects::{self, ObjectStore};
 use nodesync_raft::wal::FileDisk;
 use nodesync_service::{Answer, Request};
 
-use super::backup_series::Series;
+use super::backup_series::BackupSeries;
 use crate::clients::backup_stream::BackupStream;
 use crate::clients::cluster_backup::ClusterBackup;
 use crate::config::BackupPlan;
@@ -21,8 +24,8 @@ use crate::server_commands::backup_writer::{self, NativeFormat, stopping};
 use crate::state::shared::Shared;
 use crate::threading::waiter::Waiter;
 
-/// The interval at which the thread looks whether the node stops, or needs disk space.
-const LOOK_INTERVAL: Duration = Duration::from_millis(100);
+/// The interval at which the thread checks whether the node stops, or needs disk space.
+const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The pause after a failed backup doubles up to this, unless the usual interval is shorter.
 const RETRY_INTERVAL: Duration = Duration::from_secs(60);
@@ -37,13 +40,14 @@ pub fn run(shared: &Shared, plan: &BackupPlan) {
         log::error!(target: "FAILURE", "No backup can be written to {error}");
     }
     let Some(founding) = shared.await_founding() else { return };
-    let (mut series, mut retry_pause) = (None::<Series<'_>>, Duration::from_millis(500));
+    let (mut series, mut retry_pause) = (None::<BackupSeries<'_>>, Duration::from_millis(500));
     loop {
         let done = match &mut series {
             Some(series) => back_up(shared, series, &waiter).map(|()| plan.every),
-            // The schedule outlasts the process: a node that restarts often needs backups too.
+            // The schedule continues from the newest backup's age: a node that restarts often needs
+            // backups too.
             None => open_store(shared, plan)
-                .and_then(|store| Series::open(shared, plan, store, founding))
+                .and_then(|store| BackupSeries::open(shared, plan, store, founding))
                 .map(|found| plan.every.saturating_sub(series.insert(found).age())),
         };
         if shared.stop.is_set() {
@@ -57,7 +61,7 @@ pub fn run(shared: &Shared, plan: &BackupPlan) {
         });
         let begun = Instant::now();
         while begun.elapsed() < pause {
-            if shared.stop.wait_for(LOOK_INTERVAL) {
+            if shared.stop.wait_for(CHECK_INTERVAL) {
                 return;
             }
             if let Some(series) = &mut series {
@@ -82,16 +86,18 @@ fn check(shared: &Shared, plan: &BackupPlan) -> io::Result<()> {
     checked.map_err(|error| io::Error::other(format!("{}: {error}", plan.dir.display())))
 }
 
-/// Where the bytes of a backup come from.
-enum Source {
-    /// With its length.
+/// The source of a backup's bytes.
+enum BackupSource {
+    /// The backup of all groups, with its length in bytes.
     Cluster(ClusterBackup, u64),
+    /// A snapshot of this node's store.
     Snapshot(BackupStream),
 }
 
-impl Source {
-    /// All groups if there are several and their level allows it; otherwise this node's snapshot.
-    fn open(shared: &Shared, waiter: &Arc<Waiter>) -> io::Result<Source> {
+impl BackupSource {
+    /// Begins a backup of all groups, if there are several and their feature level allows it.
+    /// Otherwise begins a backup of this node's snapshot.
+    fn open(shared: &Shared, waiter: &Arc<Waiter>) -> io::Result<BackupSource> {
         // After a linearizable read, this node has all writes that were acknowledged before.
         let deadline = shared.clock.now() + shared.config.request_timeout;
         match shared.core.ask_and_wait(Request::Read, waiter, deadline) {
@@ -102,19 +108,19 @@ impl Source {
         if shared.store.layout_revision() > 0 {
             let cluster = begin_cluster(shared);
             if let Delivery::Ready(len) = next_delivery(shared, &cluster)? {
-                return Ok(Source::Cluster(cluster, len));
+                return Ok(BackupSource::Cluster(cluster, len));
             }
         }
         let (ready, pending) = crossbeam_channel::bounded(1);
         backup_writer::start(shared, NativeFormat, move |stream| _ = ready.send(stream))?;
-        pending.recv().map_err(|_| stopping())?.map(Source::Snapshot)
+        pending.recv().map_err(|_| stopping())?.map(BackupSource::Snapshot)
     }
 
     /// The next piece; `None` after the last.
     fn next(&mut self, shared: &Shared) -> io::Result<Option<Bytes>> {
         match self {
-            Source::Snapshot(stream) => Ok(stream.next_piece()?.map(Bytes::from)),
-            Source::Cluster(cluster, _) => match next_delivery(shared, cluster)? {
+            BackupSource::Snapshot(stream) => Ok(stream.next_piece()?.map(Bytes::from)),
+            BackupSource::Cluster(cluster, _) => match next_delivery(shared, cluster)? {
                 Delivery::Piece(piece) => Ok(Some(piece)),
                 _ => Ok(None),
             },
@@ -122,10 +128,10 @@ impl Source {
     }
 }
 
-/// Waits for the next delivery. A failure is an error.
+/// Waits for the next event of a cluster's backup. A failed backup becomes an error.
 fn next_delivery(shared: &Shared, cluster: &ClusterBackup) -> io::Result<Delivery> {
     while !shared.stop.is_set() {
-        match cluster.next(LOOK_INTERVAL) {
+        match cluster.next(CHECK_INTERVAL) {
             Some(Delivery::Failed(reason)) => return Err(io::Error::other(reason)),
             Some(delivery) => {
                 shared.groups.poke();
@@ -137,28 +143,31 @@ fn next_delivery(shared: &Shared, cluster: &ClusterBackup) -> io::Result<Deliver
     Err(stopping())
 }
 
-/// The cluster's keys. A node that has just started learns them within a moment.
+/// Waits for the cluster's encryption keys. A node that has just started learns them within a
+/// moment.
 fn await_recipients(shared: &Shared) -> io::Result<Recipients> {
     let deadline = Instant::now() + shared.config.request_timeout;
     loop {
         match shared.recipients() {
             Some(recipients) => return Ok(recipients),
-            None if shared.stop.wait_for(LOOK_INTERVAL) => return Err(stopping()),
+            None if shared.stop.wait_for(CHECK_INTERVAL) => return Err(stopping()),
             None if Instant::now() < deadline => {}
             None => return Err(io::Error::other("it is not known whether the cluster encrypts")),
         }
     }
 }
 
-/// Writes a backup, which appears only when it is whole. Then removes the oldest ones.
-fn back_up(shared: &Shared, series: &mut Series<'_>, waiter: &Arc<Waiter>) -> io::Result<()> {
-    let mut source = Source::open(shared, waiter)?;
+/// Writes a backup, which appears only when it is complete. Then removes the oldest backups.
+fn back_up(shared: &Shared, series: &mut BackupSeries<'_>, waiter: &Arc<Waiter>) -> io::Result<()> {
+    let mut source = BackupSource::open(shared, waiter)?;
     let (mut left, scope) = match (&source, shared.store.layout()) {
-        (Source::Cluster(_, len), _) => (*len, ", of all groups".into()),
-        (Source::Snapshot(it), Some(layout)) => (it.total(), format!(", of {}", layout.share())),
-        (Source::Snapshot(it), None) => (it.total(), String::new()),
+        (BackupSource::Cluster(_, len), _) => (*len, ", of all groups".into()),
+        (BackupSource::Snapshot(stream), Some(layout)) => {
+            (stream.total(), format!(", of {}", layout.share()))
+        }
+        (BackupSource::Snapshot(stream), None) => (stream.total(), String::new()),
     };
-    // After the source: the keys must be at least as new as its state.
+    // Get the keys after the source: they must be at least as new as its state.
     let recipients = await_recipients(shared)?;
     let (store, name) = (Arc::clone(&series.store), series.next_name());
     let mut upload = store.create_long(&name, left)?;

@@ -1,5 +1,8 @@
-//! Logs flushes, and keeps the states before them by [`nodesync_persistence::archive::flushed`].
-//! The apply thread notes a flush, and the snapshot thread does the rest.
+//! Makes an accidental FLUSHALL or FLUSHDB visible and undoable (`keep-flushed`).
+//!
+//! The thread `apply` logs and records each flush. Before a new snapshot replaces the data from
+//! before a flush, the thread `snapshot` keeps that state. It drops the state later.
+//! [`nodesync_persistence::archive::flushed`] manages the files.
 
 use std::io;
 
@@ -14,21 +17,22 @@ use crate::state::shared::Shared;
 /// The bytes of one read from the log.
 const READ_BYTES: usize = 256 << 10;
 
-/// Takes in the flushes of the latest entry, and logs them if it `is_news`.
+/// Records the flushes of the latest entry. Logs them if `is_news`, which is false during a replay.
 #[cold]
 pub fn note(shared: &Shared, writer: &Writer, is_news: bool) {
     shared.files.kept_flushes().note(writer);
-    for flush in writer.mass_deletions().iter().filter(|it| is_news && it.is_flush()) {
+    for flush in writer.mass_deletions().iter().filter(|deletion| is_news && deletion.is_flush()) {
         let by = flush.by.as_ref().map(|user| format!(" by user {}", user.escape_debug()));
         let (scope, by, dir) = (flush.scope, by.unwrap_or_default(), shared.config.dir.display());
-        // Without index and count, so that the repeated flushes of a test suite are folded.
+        // Leave out index and count, so that the log limiter folds the repeated flushes of a test
+        // suite.
         let text = format!("Keys were deleted: {scope}{by}; see `nodesync archive log {dir}`");
         shared.log_limiter.warn(&text);
     }
 }
 
-/// Keeps the states that the new snapshot at `covered` would end. False if the node stops instead:
-/// the log must then stay as it is, for the next start.
+/// Keeps the states before flushes that the new snapshot at `covered` would replace. False if the
+/// node stops instead: the log must then stay as it is, for the next start.
 pub fn save(shared: &Shared, covered: Index) -> bool {
     let mut reader = shared.files.new_log_reader();
     let mut read = |first| {
@@ -45,7 +49,7 @@ pub fn save(shared: &Shared, covered: Index) -> bool {
     true
 }
 
-/// Drops the states that have expired, were purged, or must give way.
+/// Drops the kept states that have expired or were purged, or whose space is needed.
 pub fn trim(shared: &Shared) {
     let node = state_of(shared);
     match shared.files.kept_flushes().trim(&node) {

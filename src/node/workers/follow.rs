@@ -1,5 +1,9 @@
-//! The follow thread (REPLICAOF): waits on the socket to the source, and does what the [`Follower`]
-//! needs. It exists only on the leader, and only while the cluster follows a source.
+//! The thread `follow`, which makes the cluster a replica of a Redis server (REPLICAOF), the
+//! *source*.
+//!
+//! The [`Follower`] turns the source's full copy and its stream of commands into proposals, but
+//! does no I/O. This thread does the I/O that it asks for: it connects, reads, acknowledges and
+//! proposes. The thread exists only on the leader, and only while the cluster follows a source.
 
 use std::io::{self, ErrorKind, Read, Write};
 use std::net::TcpStream;
@@ -22,22 +26,22 @@ use crate::threading::waiter::Waiter;
 /// The longest wait for a connection, and for each step of its TLS handshake.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The interval at which a thread that waits for the source looks whether it should go on.
-const LOOK_INTERVAL: Duration = Duration::from_millis(100);
+/// The interval at which the thread, while it waits for the source, checks whether it should go on.
+const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The longest time between two acknowledgements, as in Redis.
 const ACK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// A longer collection of a full copy enters the log in parts.
+/// A collection in a full copy that is longer than this enters the log in parts.
 const PART_BYTES_MAX: u64 = 4 << 20;
 
-/// A part needs twice its length free, so it is at most `maxmemory` divided by this, …
+/// A part needs twice its length in free memory, so it is at most `maxmemory` divided by this.
 const PARTS_PER_MEMORY: u64 = 64;
 
-/// … but no shorter than this.
+/// The lower bound of that limit on a part.
 const PART_BYTES_MIN: u64 = 64 << 10;
 
-/// The follow thread of a node, if it has one. It is joined when this is dropped.
+/// The handle of the thread, if the node has started it. Dropping the handle joins the thread.
 #[derive(Default)]
 pub struct FollowThread(Option<JoinHandle<()>>);
 
@@ -71,7 +75,7 @@ fn run(shared: &Shared) {
     let translator = Translator::new(Arc::clone(&shared.server_info), shared.core.level());
     let follower = Follower::new(translator);
     let reserved = shared.store.working_memory().empty(Consumer::Request);
-    let mut thread = Thread { shared, follower, waiter: Arc::default(), reserved };
+    let mut thread = FollowerIo { shared, follower, waiter: Arc::default(), reserved };
     while let Need::Connect { from } = thread.next() {
         let Some(source) = shared.store.following.source() else { return };
         match thread.connect(&source, from.as_ref()) {
@@ -88,7 +92,8 @@ fn needs_login(reply: &str) -> bool {
     ["NOAUTH", "WRONGPASS", "NOPERM"].iter().any(|code| reply.starts_with(code))
 }
 
-struct Thread<'a> {
+/// Does the I/O for a [`Follower`].
+struct FollowerIo<'a> {
     shared: &'a Shared,
     follower: Follower,
     waiter: Arc<Waiter>,
@@ -96,13 +101,13 @@ struct Thread<'a> {
     reserved: Reserved,
 }
 
-impl Thread<'_> {
-    /// The next need that concerns the source.
+impl FollowerIo<'_> {
+    /// Carries out the follower's proposals and pauses, until it needs something from the source.
     fn next(&mut self) -> Need {
         let Shared { core, store, clock, config, stop, .. } = self.shared;
         while leads(self.shared) {
-            // Readers wait for the link, and never the link for readers: the source drops a replica
-            // that stops reading or acknowledging, and that may cost a full copy.
+            // Take the memory without waiting, even if clients' reads must then wait. The source
+            // drops a replica that stops reading or acknowledging, and that may cost a full copy.
             self.reserved.resize(self.follower.working_bytes());
             match self.follower.next(store, core.time()) {
                 Need::Propose(commands) => {
@@ -123,13 +128,13 @@ impl Thread<'_> {
         Need::End
     }
 
-    /// Makes a connection, and uses it until the follower needs none or another one.
+    /// Connects to the source, and uses the connection until the follower no longer wants it.
     fn connect(&mut self, source: &Source, from: Option<&Position>) -> Result<(), psync::Error> {
         let parameters = &self.shared.server_info.config;
-        let given = |it| Some(parameters.read(it)).filter(|value: &String| !value.is_empty());
+        let given = |name| Some(parameters.read(name)).filter(|value: &String| !value.is_empty());
         let login =
             Login { user: given(setting::MASTERUSER), password: given(setting::MASTERAUTH) };
-        let mut link = Link::new(Socket::connect(self.shared, source)?);
+        let mut link = Link::new(SourceSocket::connect(self.shared, source)?);
         link.log_in(&login)?;
         link.refuse_shard()?;
         self.follower.connected(link.handshake(from)?);
@@ -143,7 +148,8 @@ impl Thread<'_> {
         Ok(self.stream(&mut link)?)
     }
 
-    fn copy(&mut self, link: &mut Link<Socket<'_>>) -> Result<(), rdb::Error> {
+    /// Passes the items of the source's RDB file to the follower.
+    fn copy(&mut self, link: &mut Link<SourceSocket<'_>>) -> Result<(), rdb::Error> {
         let copy = link.full_copy().map_err(|error| rdb::Error::Io(io::Error::other(error)))?;
         let part_bytes = match self.shared.store.memory.max() {
             0 => PART_BYTES_MAX,
@@ -165,16 +171,17 @@ impl Thread<'_> {
         Ok(())
     }
 
-    fn stream(&mut self, link: &mut Link<Socket<'_>>) -> io::Result<()> {
+    /// Passes the source's stream of commands to the follower, and acknowledges the applied offset.
+    fn stream(&mut self, link: &mut Link<SourceSocket<'_>>) -> io::Result<()> {
         let mut acknowledged: Option<(u64, Instant)> = None;
         while let Need::Bytes { applied, may_wait } = self.next() {
             if acknowledged.is_none_or(|(at, time)| at != applied || time.elapsed() >= ACK_INTERVAL)
             {
-                link.socket_mut().set_timeout(ReadTimeout::OneLook)?;
+                link.socket_mut().set_timeout(ReadTimeout::Short)?;
                 link.acknowledge(applied)?;
                 acknowledged = Some((applied, Instant::now()));
             }
-            let timeout = if may_wait { ReadTimeout::OneLook } else { ReadTimeout::None };
+            let timeout = if may_wait { ReadTimeout::Short } else { ReadTimeout::None };
             link.socket_mut().set_timeout(timeout)?;
             self.follower.take_bytes(link.receive()?);
         }
@@ -182,7 +189,7 @@ impl Thread<'_> {
     }
 }
 
-/// Logs what a step has changed.
+/// Logs how a proposal has changed the state of the link.
 fn log_change(before: &Source, after: &Source) {
     let address = after.address();
     let reason = after.status.reason().unwrap_or_default();
@@ -216,17 +223,20 @@ fn log_change(before: &Source, after: &Source) {
 /// How long a read waits for the source.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum ReadTimeout {
+    /// The read does not wait.
     None,
-    /// For [`LOOK_INTERVAL`].
-    OneLook,
-    /// Until bytes come: the handshake and the decoder of the copy cannot be interrupted.
-    Full,
+    /// The read waits for [`CHECK_INTERVAL`].
+    Short,
+    /// The read waits until bytes come: the handshake and the decoder of the copy cannot be
+    /// interrupted.
+    UntilData,
 }
 
-/// The connection to the source. A read fails once this node has no use for it.
-struct Socket<'a> {
+/// The connection to the source. A read fails once this node no longer leads or follows that
+/// source.
+struct SourceSocket<'a> {
     shared: &'a Shared,
-    /// The number of the link that it belongs to.
+    /// The number of the link to the source for which this socket was opened.
     link: Index,
     stream: TcpStream,
     tls: Option<Tls>,
@@ -234,8 +244,8 @@ struct Socket<'a> {
     heard_at: Instant,
 }
 
-impl<'a> Socket<'a> {
-    fn connect(shared: &'a Shared, source: &Source) -> io::Result<Socket<'a>> {
+impl<'a> SourceSocket<'a> {
+    fn connect(shared: &'a Shared, source: &Source) -> io::Result<SourceSocket<'a>> {
         let uses_tls = shared.server_info.config.read(setting::TLS_REPLICATION);
         let mut tls =
             uses_tls.then(|| shared.credentials.dial_source_tls(&source.host)).transpose()?;
@@ -244,9 +254,16 @@ impl<'a> Socket<'a> {
         stream.set_read_timeout(Some(CONNECT_TIMEOUT))?;
         let failed = |error| io::Error::other(format!("TLS handshake failed: {error}"));
         Wire::new(&stream, &mut tls).shake().map_err(failed)?;
-        stream.set_read_timeout(Some(LOOK_INTERVAL))?;
+        stream.set_read_timeout(Some(CHECK_INTERVAL))?;
         let heard_at = Instant::now();
-        Ok(Socket { shared, link: source.link, stream, tls, timeout: ReadTimeout::Full, heard_at })
+        Ok(SourceSocket {
+            shared,
+            link: source.link,
+            stream,
+            tls,
+            timeout: ReadTimeout::UntilData,
+            heard_at,
+        })
     }
 
     fn set_timeout(&mut self, timeout: ReadTimeout) -> io::Result<()> {
@@ -257,7 +274,7 @@ impl<'a> Socket<'a> {
     }
 }
 
-impl Read for Socket<'_> {
+impl Read for SourceSocket<'_> {
     fn read(&mut self, bytes: &mut [u8]) -> io::Result<usize> {
         loop {
             let error = match Wire::new(&self.stream, &mut self.tls).read(bytes) {
@@ -272,14 +289,14 @@ impl Read for Socket<'_> {
                 let seconds = SILENCE_MAX.as_secs();
                 return Err(io::Error::other(format!("the source is silent for {seconds} s")));
             }
-            if self.timeout != ReadTimeout::Full {
+            if self.timeout != ReadTimeout::UntilData {
                 return Err(error);
             }
         }
     }
 }
 
-impl Write for Socket<'_> {
+impl Write for SourceSocket<'_> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         Wire::new(&self.stream, &mut self.tls).write(bytes)
     }

@@ -136,7 +136,7 @@ impl<'a> Housekeeper<'a> {
         }
 
         shared.log_limiter.report();
-        self.status_line.refresh(&shared.supervisor, || described(shared));
+        self.status_line.refresh(&shared.supervisor, || describe_status(shared));
         self.report_missing_members();
     }
 
@@ -176,7 +176,7 @@ fn close_overdue_logins(shared: &Shared) {
     }
 }
 
-/// Lets the replicas of Redis get their PING, also those that acknowledge nothing.
+/// Wakes the connections of Redis replicas, so that they send their PING even to a silent replica.
 fn wake_replicas(shared: &Shared) {
     let ids = shared.feed.read_replicas(RedisReplicas::clients);
     for client in ids.into_iter().filter_map(|id| shared.clients.get(id)) {
@@ -184,8 +184,8 @@ fn wake_replicas(shared: &Shared) {
     }
 }
 
-/// Gives the pool its spare memory, and bounds that of the clients. `free` is the measurement of a
-/// process near its limit.
+/// Lends the memory that the data leaves unused to commands, and enforces the limit of the clients.
+/// `free` is the free memory of a process near its limit.
 fn tend_memory(shared: &Shared, free: Option<u64>) {
     let (limits, pool) = (shared.memory_limits(), shared.store.working_memory());
     // The gaps between the values may have taken the memory that the data leaves unused.
@@ -203,8 +203,8 @@ fn tend_memory(shared: &Shared, free: Option<u64>) {
     shared.clients.end_overdue_turns();
 }
 
-/// Follows the system's limit, which was `system_bytes`, and takes memory back from idle and
-/// stalled clients.
+/// Adapts to a change of the system's memory limit, which was `system_bytes`. Takes memory back
+/// from idle and stalled clients.
 fn tend_memory_each_second(shared: &Shared, system_bytes: &mut u64) {
     // A failed read, as without a free descriptor, must not lift the limit.
     if let Some(bytes) = readable_process_bytes()
@@ -219,7 +219,8 @@ fn tend_memory_each_second(shared: &Shared, system_bytes: &mut u64) {
     shared.store.memory.note_stalled_memory();
 }
 
-/// Lets an idle node promote and demote too, and keeps the process near its `maxmemory`.
+/// Lets even an idle node move values between memory and disk, and keeps the process near its
+/// `maxmemory`.
 fn tend_tiering(shared: &Shared) {
     if !shared.store.has_cold() {
         return;
@@ -237,8 +238,10 @@ fn tend_tiering(shared: &Shared) {
     shared.store.value_cache().note_process_excess(measure());
 }
 
-/// Under `ulimit` the allocator may keep the addresses of its peak, and leave none for a stack.
-/// A restart frees them, and starts the threads of all links first.
+/// Stops or restarts a node that cannot start the thread of a link.
+///
+/// Under `ulimit` the allocator may keep the addresses of its peak, and leave none for a stack. A
+/// restart frees them, and starts the threads of all links first.
 fn stop_for_lack_of_thread(shared: &Shared, fatal: Fatal) {
     if shared.store.working_memory().has_address_limit() {
         shared.stop.restart(fatal);
@@ -256,7 +259,7 @@ fn exchange_tickets(shared: &Shared, status: &Status, announced: &mut Option<u64
 }
 
 /// The state of the node in one line, for `systemctl status`.
-fn described(shared: &Shared) -> String {
+fn describe_status(shared: &Shared) -> String {
     let status = shared.core.status();
     format!(
         "{}; leader: {}; members: {}; applied index: {}",

@@ -1,5 +1,8 @@
-//! The thread `index-expiry` runs the [`IndexUpkeep`] while this node leads and has such work.
-//! It may wait long for another group, which the sweep thread must not.
+//! The thread `index-expiry`, which does the leader's upkeep of search indexes, such as dropping
+//! idle temporary ones. [`IndexUpkeep`] makes the decisions.
+//!
+//! That work may wait long for another group, which the thread `sweep` must not do. So `sweep`
+//! starts this thread, which runs only while the node leads and has such work.
 
 use std::sync::Arc;
 use std::thread::JoinHandle;
@@ -10,7 +13,7 @@ use nodesync_service::{IndexUpkeep, Request, SearchContext};
 use crate::state::shared::Shared;
 use crate::state::threads::spawn;
 
-/// The thread, if the node has it. It is joined when this is dropped.
+/// The handle of the thread, if the node has started it. Dropping the handle joins the thread.
 #[derive(Default)]
 pub struct IndexUpkeepThread(Option<JoinHandle<()>>);
 
@@ -64,11 +67,12 @@ fn run(shared: &Shared) {
     }
 }
 
-/// No client has asked for this deletion, so only the log can tell why documents are gone.
+/// Logs that an idle index is dropped. No client has asked for this deletion, so only the log can
+/// tell why documents are gone.
 fn log_expiry(request: &Request) {
     if let Request::Write(commands) = request
-        && let Some(Ok(Command::ChangeCatalog(it))) = Command::decode_all(commands).next()
-        && let CatalogChange::ExpireIndex(expire) = &it.change
+        && let Some(Ok(Command::ChangeCatalog(command))) = Command::decode_all(commands).next()
+        && let CatalogChange::ExpireIndex(expire) = &command.change
     {
         let name = expire.index.escape_ascii();
         log::info!(target: "NodeSync", "Dropping the idle index {name} with its documents");

@@ -1,4 +1,8 @@
-//! The pop thread: proposes pops for the clients that wait for elements (`clients/pops.rs`).
+//! The thread `pop`, which serves blocked clients, as of BLPOP.
+//!
+//! A pop is a write, so it must go through the log, but a blocked client has no thread that could
+//! propose it. When a key gets elements, this thread proposes the pops for its waiting clients.
+//! `clients/pops.rs` has the table of those clients, and takes the answers.
 
 use std::sync::Arc;
 

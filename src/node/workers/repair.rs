@@ -1,5 +1,9 @@
-//! The repair thread: scrubs, heals damaged keys, and is both ends of a catch-up by digests.
-//! [`nodesync_persistence::repair`] makes the decisions.
+//! The thread `repair`, which finds damage on the disk and mends it with the help of peers.
+//!
+//! It scrubs the files in the background, and replaces damaged keys by the peers' copies. It also
+//! runs both ends of a catch-up by digests, in which a node fetches only the records that differ
+//! from a peer's. [`nodesync_persistence::repair`] makes the decisions, and [`NodeHost`] connects
+//! it to the node.
 
 use std::mem;
 use std::sync::atomic::Ordering;
@@ -22,14 +26,14 @@ use crate::state::shared::Shared;
 
 const INTERVAL: Duration = Repair::<FileDisk>::INTERVAL;
 
-/// Without tiering, the differing records lie in memory beside the old ones. They may take this
-/// much, or a quarter of the data.
+/// Without tiering, the differing records of a catch-up lie in memory beside the old ones. They may
+/// take this many bytes, or a quarter of the data if that is more.
 const DIFFERENCE_BYTES_MIN: u64 = 128 << 20;
 
 /// Works until the node ends.
 pub fn run(shared: &Shared) {
     let (store, counters) = (Arc::clone(&shared.store), Arc::clone(&shared.repair.counters));
-    // The start has found damage.
+    // Count the damage that the start has found, if any.
     counters.damaged_blocks.fetch_add(
         store.damage.blocked().is_some_and(|_| store.applied() == 0).into(),
         Ordering::Relaxed,
@@ -48,6 +52,7 @@ pub fn run(shared: &Shared) {
     }
 }
 
+/// The repair's access to the node.
 struct NodeHost<'a> {
     shared: &'a Shared,
     /// The holds of the snapshots with which peers compare their states.
@@ -55,12 +60,13 @@ struct NodeHost<'a> {
 }
 
 impl NodeHost<'_> {
-    /// Waits for the apply thread, unless that waits for a snapshot that this thread holds.
+    /// Waits for a reply of the apply thread. Gives up if the node stops, or if the apply thread
+    /// waits for a snapshot that this thread holds, which would be a deadlock.
     fn await_apply<T>(&self, reply: &Receiver<T>) -> Option<T> {
         loop {
             match reply.recv_timeout(INTERVAL) {
-                Err(it)
-                    if it.is_timeout()
+                Err(error)
+                    if error.is_timeout()
                         && !self.is_short_of_memory()
                         && !self.shared.stop.is_set() => {}
                 result => return result.ok(),
@@ -94,7 +100,7 @@ impl Host<FileDisk> for NodeHost<'_> {
     }
 
     fn step(&mut self, input: RepairInput) {
-        // A whole directory that has gone takes no new segment either.
+        // If the whole directory is gone, a new segment cannot mend the log.
         if input == RepairInput::LogDamaged && self.shared.stop_if_directory_lost() {
             return;
         }

@@ -1,5 +1,10 @@
-//! The apply thread's part in tiering: it takes the steps of the [`ResidencyPolicy`], begins the
-//! node's snapshots, and adopts their stubs.
+//! The apply thread's part in tiering, by which a node keeps only its hot values in memory.
+//!
+//! The [`ResidencyPolicy`] decides which values to load or drop. A value can leave memory only
+//! after a snapshot has written it to the disk. The snapshot then returns a *stub* for it, a short
+//! record with its position, which replaces the value. Until then, new values count in a *write
+//! buffer*, and entries wait while that is full. This file runs the policy's steps, begins the
+//! node's snapshots, and passes their stubs back.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -16,26 +21,26 @@ use crate::search::indexer;
 use crate::state::queues::SnapshotWork;
 use crate::state::shared::Shared;
 
-/// The replica gets a measurement after entries of the write buffer divided by this. Until then it
-/// counts them twice, and writes would wait for the next heartbeat.
+/// The replica gets a new measurement whenever the applied entries reach the write buffer's size
+/// divided by this. Until then it counts them twice, and writes would wait for the next heartbeat.
 const MEASURE_PART: u64 = 16;
 
-/// A node that is forced cold rests after a snapshot that took longer than this. Otherwise its
-/// snapshots would take a whole processor, and starve the test.
+/// A node whose values are forced to be cold, for tests, rests after a snapshot that took longer
+/// than this. Otherwise its snapshots would take a whole processor, and starve the test.
 const QUICK_SNAPSHOT: Duration = Duration::from_millis(5);
 
-/// The rest is this many times the excess, …
+/// The rest is this many times the snapshot's time beyond [`QUICK_SNAPSHOT`].
 const REST_FACTOR: u32 = 4;
 
-/// … up to this long.
+/// The longest rest.
 const REST_MAX: Duration = Duration::from_secs(5);
 
 /// A snapshot that the snapshot thread has yet to finish.
 struct AwaitedSnapshot {
-    /// Not the apply thread's queue, in which a whole replay may come first. It is disconnected if
-    /// the snapshot fails.
+    /// Receives the stubs, and is disconnected if the snapshot fails. They do not use the apply
+    /// thread's queue, in which a whole replay may come first.
     stubs: Receiver<Vec<Record>>,
-    /// Ends the snapshot's rests.
+    /// Set to make the snapshot thread write without pauses.
     is_urgent: Arc<AtomicBool>,
     begun: Instant,
 }
@@ -45,9 +50,9 @@ pub struct ResidencyDriver<'a> {
     shared: &'a Shared,
     policy: ResidencyPolicy,
     awaited: VecDeque<AwaitedSnapshot>,
-    /// The bytes of the entries since the replica's latest measurement from here.
+    /// The bytes of the entries since this driver last measured the store for the replica.
     unmeasured: u64,
-    /// True if values may have left since then.
+    /// True if values may have left memory since that measurement.
     has_freed_memory: bool,
     /// Only a node that is forced cold rests between its snapshots.
     rests_until: Option<Instant>,
@@ -55,8 +60,8 @@ pub struct ResidencyDriver<'a> {
 
 /// Calls `act` with the node's present input for the policy.
 fn with_input<T>(shared: &Shared, act: impl FnOnce(&PolicyInput<'_>) -> T) -> T {
-    let (pages, counters) =
-        (shared.files.snapshots().stored_pages(), shared.files.snapshots().counters());
+    let snapshots = shared.files.snapshots();
+    let (pages, counters) = (snapshots.stored_pages(), snapshots.counters());
     let loaded = || counters.loaded_page_bytes.load(Ordering::Relaxed).max(0).cast_unsigned();
     act(&PolicyInput { pages: &*pages, loaded_page_bytes: &loaded, clock: shared.core.time() })
 }
@@ -93,7 +98,9 @@ impl<'a> ResidencyDriver<'a> {
             self.begin_snapshot(writer, snapshots);
         }
         if !self.awaited.is_empty() && self.policy.is_urgent(store) {
-            self.awaited.iter().for_each(|it| it.is_urgent.store(true, Ordering::Relaxed));
+            self.awaited
+                .iter()
+                .for_each(|snapshot| snapshot.is_urgent.store(true, Ordering::Relaxed));
         }
         if let Some(job) = self.policy.warming_job(store) {
             readers.submit(job, Box::new(|| ()));
@@ -125,7 +132,8 @@ impl<'a> ResidencyDriver<'a> {
             if self.tend(writer, snapshots) || !self.policy.must_wait(store) {
                 continue;
             }
-            // Snapshots fail. Only the deletions in later entries can help.
+            // No snapshot runs, so snapshots are failing. Only the deletions in later entries can
+            // help.
             let Some(oldest) = self.awaited.front() else { return };
             // A long snapshot must not look like a hung node to the service manager.
             let stubs = supervisor.watchdog().next(&oldest.stubs, || {});
@@ -133,7 +141,8 @@ impl<'a> ResidencyDriver<'a> {
         }
     }
 
-    /// Has the present state written. The replica must know of it already.
+    /// Passes a snapshot of the present state to the snapshot thread. The replica must know of the
+    /// snapshot already.
     pub fn begin_snapshot(&mut self, writer: &mut Writer, snapshots: &mut RunningSnapshots) {
         self.take_ended(writer);
         with_input(self.shared, |input| self.policy.begin_snapshot(writer, input));
@@ -141,11 +150,10 @@ impl<'a> ResidencyDriver<'a> {
         let (hold, (done, stubs)) = (snapshots.begin_own(), bounded(1));
         let is_urgent = Arc::clone(&hold.awaited);
         self.awaited.push_back(AwaitedSnapshot { stubs, is_urgent, begun: Instant::now() });
-        // This fails only if the snapshot thread has ended, and then the node stops.
         self.shared.files.submit(SnapshotWork::Write(snapshot, hold, done));
     }
 
-    /// Takes a snapshot that frees or replaces value files, unless another one will do so.
+    /// Takes a snapshot that frees or replaces value files, unless another snapshot will do so.
     pub fn collect_garbage(&mut self, writer: &mut Writer, snapshots: &mut RunningSnapshots) {
         let status = self.shared.core.status();
         if !status.is_taking_snapshot && !status.snapshot_failed && !writer.is_torn() {
@@ -154,7 +162,7 @@ impl<'a> ResidencyDriver<'a> {
         }
     }
 
-    /// Call it after the writer has restored another state.
+    /// Resets the policy. Call it after the writer has restored another state.
     pub fn restored(&mut self) {
         self.policy.forget_state(&self.shared.store);
     }

@@ -1,9 +1,13 @@
 //! Back pressure from a snapshot that is being written to the apply thread.
 //!
 //! A snapshot keeps each value alive that later entries replace. A few BITOPs replace all data in
-//! less time than the disk needs for it, and no bound counts the old values. So the apply thread
-//! watches the pool's measurement, and waits for the snapshot before that runs out. Clients see
-//! slow writes, and no error. It waits in the same way for deleted data that is not yet freed.
+//! less time than the disk needs to write it, and no limit counts the old values. So the apply
+//! thread watches the size of the process, and waits for the snapshot before memory runs out.
+//! Clients see slow writes, and no error. The thread waits in the same way for *garbage*: deleted
+//! data that is not yet freed.
+//!
+//! The thread that works on a snapshot or on garbage keeps a [`SnapshotHold`], and drops it at the
+//! end. [`RunningSnapshots`] has the other ends of those holds.
 
 use std::cell::Cell;
 use std::sync::Arc;
@@ -38,12 +42,12 @@ const READERS_PAUSE: Duration = Duration::from_millis(5);
 pub struct RunningSnapshots {
     pool: Arc<WorkingMemory>,
     old_values: OldValues,
-    /// The latest of the node's own, or later garbage. One thread works on them in order, so it
-    /// ends last.
+    /// The node's latest own snapshot, or later garbage. One thread works on those in order, so the
+    /// latest ends last.
     own: Option<RunningSnapshot>,
     backups: Vec<RunningSnapshot>,
     measured_at: Cell<Option<Instant>>,
-    /// All of them, for other threads. No other lock is taken while this one is held.
+    /// All running snapshots, for other threads. No other lock is taken while this one is held.
     published: Arc<Mutex<Vec<RunningSnapshot>>>,
 }
 
@@ -83,7 +87,7 @@ impl RunningSnapshots {
         hold
     }
 
-    /// Notes much garbage, which the snapshot thread frees after its earlier work.
+    /// Notes a large amount of garbage, which the snapshot thread frees after its earlier work.
     pub fn begin_freeing(&mut self) -> SnapshotHold {
         let (mut running, hold) = self.begin();
         running.is_garbage = true;
@@ -118,16 +122,18 @@ impl RunningSnapshots {
         self.backups.iter().any(|backup| !backup.has_ended())
     }
 
-    /// Blocks the apply thread within an entry, as long as the reason requires.
+    /// Blocks the apply thread in the middle of an entry, for as long as `reason` requires.
     pub fn throttle(&self, shared: &Shared, reason: &WaitFor<'_>) {
         match reason {
             WaitFor::Memory if self.all().next().is_none() => {}
             WaitFor::Memory => self.wait_if_short(shared),
-            WaitFor::Snapshots => {
-                self.all().filter(|it| !it.has_ended()).for_each(|it| it.wait(shared))
-            }
+            WaitFor::Snapshots => self
+                .all()
+                .filter(|running| !running.has_ended())
+                .for_each(|running| running.wait(shared)),
             WaitFor::Readers { bytes, is_read } => {
-                // An older version, also under another name, shares most of its pages.
+                // An older version of the value, also under another key, shares most of its pages.
+                // So close the readers of values from half its size on.
                 let is_kept = || shared.clients.evict_retainers(bytes / 2) || is_read();
                 if !is_kept() {
                     return;
@@ -136,7 +142,8 @@ impl RunningSnapshots {
                 while is_kept() && Instant::now() < deadline && !shared.stop.is_set() {
                     thread::sleep(READERS_PAUSE);
                 }
-                // The snapshot thread is the last to keep their older versions.
+                // Wait for the snapshot thread, which is the last to keep the readers' older
+                // versions.
                 let (freeing, hold) = RunningSnapshot::begin(&self.pool, &self.old_values);
                 shared.files.submit(SnapshotWork::Release(hold));
                 RunningSnapshot { is_garbage: true, ..freeing }.wait(shared);
@@ -171,7 +178,7 @@ struct RunningSnapshot {
     awaited: Arc<AtomicBool>,
     /// The memory of the process when the snapshot began.
     used_at_start: u64,
-    /// True if it only frees values, and writes nothing.
+    /// True if this stands for garbage that is freed, and not for a snapshot that is written.
     is_garbage: bool,
 }
 

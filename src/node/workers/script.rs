@@ -1,7 +1,9 @@
-//! The thread that runs the scripts of this node's clients.
+//! The thread `script`, which runs the Lua scripts of this node's clients, so that a long script
+//! blocks no other command.
 //!
-//! One interpreter serves all clients of a node, as in Redis. While it computes, all other commands
-//! go on.
+//! One interpreter serves all clients of a node, as in Redis. [`Scripts`] schedules the scripts,
+//! but does no I/O. This thread feeds it from a mailbox with new jobs and with the answers to its
+//! requests, and returns the results to the clients. The two adapters below connect it to the node.
 
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -31,17 +33,18 @@ use crate::threading::waker::waker;
 /// The most bytes of a script's message in the node's log.
 const MESSAGE_BYTES_MAX: usize = 1 << 10;
 
-/// The isolated interpreter ends this long after its latest script has begun.
+/// The isolated interpreter, a child process, ends this long after its latest script has begun.
 const CHILD_LIFE: Duration = Duration::from_secs(2);
 
-/// That interpreter between two scripts, with the time of its end.
+/// The isolated interpreter between two scripts, with the time of its end.
 type IdleChild = RefCell<Option<(Rc<ChildInterpreter>, Now)>>;
 
 /// Runs scripts until the mailbox is closed.
 pub fn run(shared: &Arc<Shared>) {
     let (thread, mut shell) = (&shared.scripts, NodeShell(shared));
     let child = Rc::new(IdleChild::default());
-    let node: Rc<dyn ScriptNode> = Rc::new(Node(Arc::clone(shared), Rc::clone(&child)));
+    let node: Rc<dyn ScriptNode> =
+        Rc::new(ScriptHost { shared: Arc::clone(shared), idle_child: Rc::clone(&child) });
     let mut scripts = Scripts::new(shared.config.request_timeout);
     let (mut taken, mut is_open) = (ScriptMail::default(), true);
     while is_open {
@@ -56,7 +59,10 @@ pub fn run(shared: &Arc<Shared>) {
         taken.jobs.drain(..).for_each(|(at, owner, job)| scripts.submit(at, owner, job));
         (taken.steps, taken.is_poked) = (0, false);
         taken.abandoned.drain(..).for_each(|ticket| scripts.abandon(ticket));
-        taken.speculations.drain(..).for_each(|(ticket, it)| scripts.speculate(ticket, it));
+        taken
+            .speculations
+            .drain(..)
+            .for_each(|(ticket, speculation)| scripts.speculate(ticket, speculation));
         for (arrived, proposal) in taken.delegated_rounds.drain(..) {
             scripts.accept(arrived, &proposal, &shared.server_info, shared.core.time());
         }
@@ -65,7 +71,7 @@ pub fn run(shared: &Arc<Shared>) {
         }
         thread.conflicts.store(scripts.conflicts(), Ordering::Relaxed);
         thread.delegated.store(scripts.delegated(), Ordering::Relaxed);
-        // These clients must not wait for the next round, which may be long.
+        // The clients of ended jobs must not wait for the next round of scripts, which may be long.
         hand_over(shared, &mut scripts);
         if is_open {
             scripts.work(&node, &mut shell);
@@ -93,6 +99,7 @@ fn hand_over(shared: &Shared, scripts: &mut Scripts<JobOwner>) {
     ConnectedClient::wake_all(scripts.take_ended().filter_map(|(owner, end)| owner.tell(end)));
 }
 
+/// Passes the scripts' requests to the Raft replica.
 struct NodeShell<'a>(&'a Shared);
 
 impl ScriptShell for NodeShell<'_> {
@@ -121,40 +128,44 @@ impl ScriptShell for NodeShell<'_> {
     }
 }
 
-struct Node(Arc<Shared>, Rc<IdleChild>);
+/// The scripts' access to the node's store, clocks and settings.
+struct ScriptHost {
+    shared: Arc<Shared>,
+    idle_child: Rc<IdleChild>,
+}
 
-impl ScriptNode for Node {
+impl ScriptNode for ScriptHost {
     fn store(&self) -> Arc<Store> {
-        Arc::clone(&self.0.store)
+        Arc::clone(&self.shared.store)
     }
 
     fn now(&self) -> Now {
-        self.0.clock.now()
+        self.shared.clock.now()
     }
 
     fn clock(&self) -> UnixTime {
-        self.0.core.time()
+        self.shared.core.time()
     }
 
     fn time_limit(&self) -> Duration {
-        self.0.server_info.config.read(setting::SCRIPT_TIME_LIMIT)
+        self.shared.server_info.config.read(setting::SCRIPT_TIME_LIMIT)
     }
 
     fn waker(&self) -> Waker {
-        let mailbox = Arc::clone(&self.0.scripts.mailbox);
+        let mailbox = Arc::clone(&self.shared.scripts.mailbox);
         waker(move || mailbox.post(|mail| mail.is_poked = true))
     }
 
     fn is_leader(&self) -> bool {
-        self.0.core.leader() == Some(self.0.id)
+        self.shared.core.leader() == Some(self.shared.id)
     }
 
     fn is_follower(&self) -> bool {
-        self.0.core.leader().is_some_and(|leader| leader != self.0.id)
+        self.shared.core.leader().is_some_and(|leader| leader != self.shared.id)
     }
 
     fn is_standby(&self) -> bool {
-        self.0.core.is_standby()
+        self.shared.core.is_standby()
     }
 
     fn can_isolate(&self) -> bool {
@@ -162,7 +173,7 @@ impl ScriptNode for Node {
     }
 
     fn isolated_interpreter(&self) -> Option<Rc<dyn Isolated>> {
-        let child = match self.1.take().filter(|(child, _)| child.is_alive()) {
+        let child = match self.idle_child.take().filter(|(child, _)| child.is_alive()) {
             Some((child, _)) => child,
             None => match ChildInterpreter::start() {
                 Ok(child) => Rc::new(child),
@@ -172,44 +183,47 @@ impl ScriptNode for Node {
                 }
             },
         };
-        self.1.replace(Some((Rc::clone(&child), self.now() + CHILD_LIFE)));
+        self.idle_child.replace(Some((Rc::clone(&child), self.now() + CHILD_LIFE)));
         Some(child)
     }
 
     fn maxmemory(&self) -> Option<usize> {
-        Some(self.0.server_info.config.read(setting::MAXMEMORY) as _).filter(|bytes| *bytes > 0)
+        Some(self.shared.server_info.config.read(setting::MAXMEMORY) as _)
+            .filter(|bytes| *bytes > 0)
     }
 
     fn set_task(&self, task: Option<Task<'_>>) {
-        self.0.scripts.set_task(&self.0.clock, task);
+        self.shared.scripts.set_task(&self.shared.clock, task);
     }
 
     fn suspend_task(&self) {
-        self.0.scripts.suspend_task(&self.0.clock);
+        self.shared.scripts.suspend_task(&self.shared.clock);
     }
 
     fn suspended_killed_at(&self, is_function: bool) -> Option<Now> {
-        *self.0.scripts.suspended(is_function).killed_at.lock()
+        *self.shared.scripts.suspended(is_function).killed_at.lock()
     }
 
     fn is_monitored(&self) -> bool {
-        self.0.pubsub.is_monitored()
+        self.shared.pubsub.is_monitored()
     }
 
     fn is_killed(&self) -> bool {
-        self.0.scripts.is_killed() || self.0.stop.is_set()
+        self.shared.scripts.is_killed() || self.shared.stop.is_set()
     }
 
     fn answer(&self, question: &NodeRequest) -> Option<Reply> {
         match question {
-            NodeRequest::Publish(publication) => Some(self.0.pubsub.count_listeners(publication)),
-            question => server_commands::describe(&self.0, question),
+            NodeRequest::Publish(publication) => {
+                Some(self.shared.pubsub.count_listeners(publication))
+            }
+            question => server_commands::describe(&self.shared, question),
         }
     }
 
     fn load(&self, job: ReaderJob) {
         let waker = self.waker();
-        self.0.readers.submit(job, Box::new(move || waker.wake_by_ref()));
+        self.shared.readers.submit(job, Box::new(move || waker.wake_by_ref()));
     }
 
     fn log(&self, level: u8, message: &[u8]) {

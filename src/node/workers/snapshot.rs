@@ -1,9 +1,11 @@
-//! The snapshot thread: writes snapshots, verifies those of peers, makes spare log segments, and
-//! reads long values for digests. So neither the wal nor the apply thread waits for bulk work. The
-//! files themselves are the part of [`nodesync_persistence`]. Between its jobs it looks whether
-//! the node's files are still there.
+//! The thread `snapshot`, which does the bulk work that must delay neither the thread `wal` nor the
+//! thread `apply`.
 //!
-//! Left out: spares while a snapshot is being written. A log that fills more than one segment in
+//! It writes snapshots, verifies those of peers, makes spare log segments, reads long values for
+//! digests, and frees large amounts of garbage. [`nodesync_persistence`] manages the files. Between
+//! its jobs, the thread measures the disk and checks that the node's files still exist.
+//!
+//! It makes no spare segment while it writes a snapshot. A log that fills more than one segment in
 //! that time makes its next segment itself.
 
 use std::cell::Cell;
@@ -25,13 +27,14 @@ use crate::state::shared::Shared;
 use crate::threading::stop::{Fatal, Stop};
 
 /// The interval for measuring the disk, and for checking that the node's files still exist.
-const LOOK_INTERVAL: Duration = Duration::from_secs(1);
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The longest rest between two pieces of a snapshot. It bounds the wait of a node that stops.
 const REST_MAX: Duration = Duration::from_millis(20);
 
-/// A follower holds its old data beside the leader's snapshot only if one of them is at most this
-/// large. For less, its clients' connections are worth more than the memory.
+/// A follower holds its old data beside the leader's snapshot only if one of the two is at most
+/// this large. Otherwise it restarts. Below this size, its clients' connections are worth more than
+/// the memory.
 const SECOND_COPY_BYTES_MAX: u64 = 128 << 20;
 
 /// Makes a snapshot durable, and returns the bytes written. It writes half of the time and rests
@@ -76,9 +79,11 @@ fn verify(
     Ok(snapshot)
 }
 
-/// Reads only the outline of a snapshot if it is too large beside the data that it replaces. The
-/// node then loads it by a restart. That frees the old values wherever they are held, in indexes
-/// and replies too, and no reader can see a store that is half loaded.
+/// Reads only the outline of a snapshot, without its records, if the snapshot is too large beside
+/// the data that it replaces. `None` if it fits.
+///
+/// The node then loads the snapshot by a restart. That frees the old values wherever they are held,
+/// in indexes and replies too, and no reader can see a store that is half loaded.
 fn outline_unless_it_fits(
     shared: &Shared,
     part: &SnapshotFile,
@@ -91,7 +96,7 @@ fn outline_unless_it_fits(
     let is_tiered = shared.files.snapshots().tiering().is_some();
     let kept_bytes = if is_tiered { stats.keys * COLD_LEN_MIN as u64 } else { u64::MAX };
     let arriving = stats.memory() - stats.bytes.saturating_sub(kept_bytes);
-    // With less, a restart would free too little to help.
+    // If the node holds an eighth of its memory or less, a restart would free too little to help.
     let lacks_memory = held > process / 8 && arriving > shared.gauge.headroom_for_state(held);
     let is_large = !is_tiered && arriving.min(shared.store.memory()) > SECOND_COPY_BYTES_MAX;
     // An older leader keeps no entries for a follower that is silent while it restarts.
@@ -100,7 +105,7 @@ fn outline_unless_it_fits(
         if !(is_large && may_restart) {
             return Ok(None);
         }
-        // The start would find a wrong digest only after the old snapshot is gone.
+        // Verify now: the start would find a wrong digest only after the old snapshot is gone.
         Snapshot::verify(&mut part.read()?)?;
     }
     Snapshot::read_outline(&mut part.read()?).map(Some)
@@ -113,11 +118,11 @@ pub fn run(shared: &Shared, work: &Receiver<SnapshotWork>) {
     let mut spare_failed = false;
     let watch = FileWatch::new(&shared.config.dir, shared.boot.id());
     let (mut looked, mut data_bytes) = (Instant::now(), 0);
-    // Collections that clients still read.
+    // Deleted collections that clients still read, and that must be freed later.
     let mut held = Garbage::default();
     note_sizes(shared, &watch);
     loop {
-        match work.recv_timeout(LOOK_INTERVAL) {
+        match work.recv_timeout(CHECK_INTERVAL) {
             Ok(SnapshotWork::Write(snapshot, under_way, done)) => {
                 write_own(shared, *snapshot, &under_way, done, &mut held);
                 shared.files.snapshots().volume.hold_space();
@@ -148,7 +153,7 @@ pub fn run(shared: &Shared, work: &Receiver<SnapshotWork>) {
             Ok(SnapshotWork::Stop) | Err(RecvTimeoutError::Disconnected) => return,
             Err(RecvTimeoutError::Timeout) => {}
         }
-        if looked.elapsed() >= LOOK_INTERVAL {
+        if looked.elapsed() >= CHECK_INTERVAL {
             looked = Instant::now();
             flushes::trim(shared);
             warn_if_not_removed(shared, shared.files.snapshots().remove_unpinned());
@@ -182,6 +187,7 @@ fn look_for_garbage(shared: &Shared, data_bytes_before: u64) -> u64 {
     data_bytes
 }
 
+/// Writes a snapshot of this node, sends its stubs to `done`, and reports it to the replica.
 fn write_own(
     shared: &Shared,
     snapshot: Snapshot,
@@ -195,7 +201,8 @@ fn write_own(
     shared.files.snapshots().volume.release_space(snapshot.stats().bytes, bytes_max);
     let written = write(shared.files.snapshots(), snapshot, hold, &shared.stop);
     shared.store.slots.fold_deltas().free(held);
-    // Before the replica orders the next snapshot, which would write the same values again.
+    // Send the stubs before the replica orders the next snapshot, which would write the same values
+    // again.
     if written.is_ok() {
         let _ = done.send(shared.files.snapshots().take_stubs());
     }
@@ -223,22 +230,24 @@ fn write_own(
             shared.files.reclaim_space();
             shared.core.step([Input::SnapshotFailed]);
         }
-        // An image has met a damaged value. The replica tries again, perhaps after its repair.
+        // The snapshot has met a damaged value. The replica tries again, perhaps after its repair.
         Err(error) if error.kind() == io::ErrorKind::InvalidData => {
             shared.log_limiter.warn(&format!("A snapshot has failed: {error}"));
             shared.core.step([Input::SnapshotFailed]);
         }
-        // Cut short by `write`, and its files are removed.
+        // `write` has cut the snapshot short, and its files are removed.
         Err(_) if shared.stop.is_set() => {}
         Err(error) => shared.stop.fail(Fatal::Io(format!("writing a snapshot: {error}"))),
     }
 }
 
+/// Installs a snapshot that a peer has sent.
 fn arrived(shared: &Shared, from: NodeId, meta: SnapshotMeta, part: SnapshotFile) {
     let _second_state = shared.gauge.old_values.hold();
     install(shared, from, verify(shared, part, meta));
 }
 
+/// Installs the result of a catch-up by digests. Signals `done` only after a success.
 fn fetched(shared: &Shared, state: FetchedState<FileDisk>, done: &Sender<()>) {
     let (from, _second_state) = (state.from, shared.gauge.old_values.hold());
     let imported = state.import(shared.files.snapshots(), &|| fail_if_stopping(&shared.stop));
@@ -275,7 +284,7 @@ fn install(shared: &Shared, from: NodeId, verified: Result<Snapshot, SnapshotErr
             shared.stop.fail(Fatal::Io(format!("receiving a snapshot: {error}")));
         }
         // The peer's bytes are wrong, or the disk is full. Nothing was replaced, and the leader
-        // sends it again.
+        // sends the snapshot again.
         Err(error) => {
             if matches!(&error, SnapshotError::Io(error) if is_full(error)) {
                 shared.files.reclaim_space();
@@ -311,7 +320,7 @@ fn make_spare(shared: &Shared, job: SpareJob<FileDisk>, failed_before: bool) -> 
             }
             true
         }
-        // The log orders the spare again.
+        // In the next two cases, the log orders the spare segment again later.
         Err(error) if is_full(&error) && shared.files.reclaim_space() => !failed_before,
         Err(error) if is_full(&error) && !is_urgent => !failed_before,
         Err(error) if is_full(&error) => {

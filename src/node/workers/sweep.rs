@@ -1,7 +1,9 @@
-//! The sweep thread: makes all proposals that no client waits for in its own thread. These are the
-//! removals by the [`Sweeper`] and the [`Evictor`] while this node leads, changes of members that a
-//! leader makes by itself, and those that clients have requested. It also starts the threads
-//! `follow` and `index-expiry`.
+//! The thread `sweep`, which makes the proposals that no client's thread makes.
+//!
+//! Expiry and eviction must be the same on all replicas, so the leader proposes them through the
+//! log. The [`Sweeper`] chooses the expired keys, and the [`Evictor`] the keys to evict. The thread
+//! also proposes changes of the members: the leader's own, and those that clients have requested.
+//! And it starts the threads `follow` and `index-expiry`.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -46,7 +48,7 @@ pub fn run(shared: &Arc<Shared>, sooner: &Receiver<()>) {
 /// The evictor's next step.
 fn evict(shared: &Shared, evictor: &mut Evictor) -> Sweep {
     let Shared { core, store, .. } = shared;
-    // The edited policy may keep the keys that the former one would evict.
+    // Wait for an edited policy: it may keep the keys that the former policy would evict.
     let may_evict = store.policies().any_evicts()
         && core.leader() == Some(shared.id)
         && !shared.awaits_policy();
@@ -54,7 +56,7 @@ fn evict(shared: &Shared, evictor: &mut Evictor) -> Sweep {
     // Measure now: writes that have waited for the latest eviction need not wait for a heartbeat.
     let pressure = may_evict.then(|| core.memory_pressure(shared.measure_store())).flatten();
     let step = evictor.next(core.level(), pressure, store);
-    // One CONFIG SET may raise the bound and widen the policy. Victims that the new policy has
-    // chosen for the old bound must stay.
+    // One CONFIG SET may raise the limit and widen the policy. Do not evict keys that the new
+    // policy has chosen for the old limit.
     if store.policies().get() == policies { step } else { Sweep::Sleep(Duration::ZERO) }
 }

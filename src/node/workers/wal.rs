@@ -1,6 +1,9 @@
-//! The wal thread: writes all queued records with one write and one sync, then releases the
-//! messages that waited for the sync, and reports the job to the core. This is group commit without
-//! a timer: the more work is queued, the larger the batch.
+//! The thread `wal`, which makes the Raft log durable. Raft may vote or acknowledge only after a
+//! sync, and a sync is slow.
+//!
+//! So the thread writes all queued records with one write and one sync. Then it releases the
+//! messages that waited for the sync, and reports the job to the replica. This is group commit
+//! without a timer: the more work is queued, the larger the batch.
 //!
 //! | failure | meaning | reaction |
 //! |---|---|---|
@@ -36,7 +39,7 @@ const RECORD_INTERVAL: Duration = Duration::from_secs(10);
 /// The interval at which a full disk is tried again.
 const FULL_RETRY: Duration = Duration::from_millis(200);
 
-/// A full log waits this many intervals for other files to give way.
+/// A full log waits this many times [`FULL_RETRY`] for the node to delete expendable files.
 const RECLAIM_WAITS_MAX: u32 = 50;
 
 /// Writes until the node ends. Then marks the log's end, so that the next start can tell a torn
@@ -76,8 +79,8 @@ pub fn run(shared: &Shared, mut log: FileWal, work: &Receiver<WalWork>) {
             let takes_more = !is_stopping && log.pending_bytes() < BATCH_BYTES_MAX;
             next = if takes_more { work.try_recv().ok() } else { None };
         }
-        // This thread ends, and its queue with it. Senders drop later jobs, so these never count as
-        // durable.
+        // After a failed commit this thread ends, and its queue with it. Senders drop later jobs,
+        // so those never count as durable.
         let begun = Instant::now();
         if let Err(fatal) = commit(shared, &mut log) {
             shared.stop.fail(fatal);
@@ -123,9 +126,10 @@ fn provide_space(
     checks_space: bool,
     mut was_low: bool,
 ) -> bool {
-    // Without headroom an attempt is likely to fail, so one for each measurement is enough.
+    // Without headroom an attempt is likely to fail, so one attempt for each measurement is enough.
     let spare = log.spare_wanted().filter(|job| job.is_urgent() || !was_low || checks_space);
-    // This segment may be the last one that fits. Then new data must leave it to deletions.
+    // This segment may be the last one that fits. Then the replica must refuse new data, and keep
+    // the segment for deletions.
     if checks_space || spare.is_some() && !was_low {
         was_low = check_space(shared, log, was_low);
     }
@@ -173,7 +177,7 @@ fn fit_spares(shared: &Shared, log: &mut FileWal) {
 fn record_range(shared: &Shared, log: &mut FileWal, recorded_at: &mut Instant) {
     if recorded_at.elapsed() >= RECORD_INTERVAL {
         *recorded_at = Instant::now();
-        // The former record stays true.
+        // A failure is harmless, because the former record stays true.
         if let Err(error) = log.record_range() {
             shared.log_limiter.warn(&format!("Cannot record the end of the log: {error}"));
         }
@@ -205,7 +209,8 @@ fn check_space(shared: &Shared, log: &mut FileWal, was_low: bool) -> bool {
 fn commit(shared: &Shared, log: &mut FileWal) -> Result<(), Fatal> {
     let (mut was_full, mut waits) = (false, 0);
     loop {
-        // Those files may go between a failure and the question after it.
+        // Check before the commit: expendable files may be deleted between its failure and
+        // `reclaim_space`.
         let had_expendable = shared.files.snapshots().volume.reclaimable() > 0;
         match log.commit() {
             Ok(()) => break,
@@ -213,7 +218,7 @@ fn commit(shared: &Shared, log: &mut FileWal) -> Result<(), Fatal> {
             // The records stay in the log's memory and are written once there is space. But a stop
             // must not wait for that.
             Err(WalError::Full) if shared.stop.is_set() => return Err(full_at_stop()),
-            // Writes wait for that space, and none is refused.
+            // Other files will be deleted. Writes wait for that space, and none is refused.
             Err(WalError::Full)
                 if (shared.files.reclaim_space() || had_expendable)
                     && waits < RECLAIM_WAITS_MAX =>
