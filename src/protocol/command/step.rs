@@ -109,7 +109,7 @@ pub struct ScriptCall {
     pub database: Database,
     /// True if the call names the script by its SHA-1.
     pub is_by_sha: bool,
-    /// True if it names a function instead.
+    /// True if the call names a function instead.
     pub is_function: bool,
     /// True for EVAL_RO, EVALSHA_RO and FCALL_RO.
     pub is_read_only: bool,
