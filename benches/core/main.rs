@@ -1,10 +1,11 @@
 //! Costs of the parts of a node, each alone: the pure core's steps, the replicated log, the
-//! encodings, a client's session, the store, and the write-ahead log in memory and on files.
+//! encodings, a client's connection, the store, and the write-ahead log in memory and on files.
 //!
 //! `cargo bench -p nodesync-benches --bench core [-- NAME]` ends within two minutes. The figures
 //! compare a change with the code before it; `nodesync bench` measures a whole cluster.
 
 use std::hint::black_box;
+use std::iter;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -19,8 +20,8 @@ use nodesync::replica::{
     Recovered, Replica, Settings, Standing, VoteReply, WalRecord,
 };
 use nodesync::rng::Rng;
-use nodesync::service::CommandClassifier;
-use nodesync::service::{Session, Work};
+use nodesync::service::testing::Stop;
+use nodesync::service::{CommandClassifier, Connection, Next};
 use nodesync::store::Writer;
 use nodesync::testing::MemoryDisk;
 use nodesync::types::{
@@ -267,7 +268,7 @@ fn sessions(criterion: &mut Criterion) {
     let server_info = Arc::new(ServerInfo::new(LEADER, ""));
     let value = Outcome::Value(VALUE[..].into());
     for size in [1, 16] {
-        for (name, words) in [("SET", 3), ("GET", 2)] {
+        for (name, words, outcome) in [("SET", 3, &Outcome::Done), ("GET", 2, &value)] {
             let mut requests = Vec::new();
             for nth in 0..size as u64 {
                 let key = key(nth);
@@ -278,13 +279,13 @@ fn sessions(criterion: &mut Criterion) {
                     requests.extend([word, &b"\r\n"[..]].concat());
                 }
             }
-            let mut session = Session::new(1, Arc::clone(&server_info));
+            let mut connection = Connection::new(1, Arc::clone(&server_info), Duration::ZERO);
             group.throughput(Throughput::Elements(size as u64));
             group.bench_function(BenchmarkId::new(name, size), |bencher| {
                 bencher.iter(|| {
-                    session.space()[..requests.len()].copy_from_slice(&requests);
-                    session.filled(requests.len());
-                    serve(&mut session, size, &value);
+                    connection.space()[..requests.len()].copy_from_slice(&requests);
+                    connection.filled(requests.len());
+                    serve(&mut connection, size, outcome);
                 });
             });
         }
@@ -292,17 +293,16 @@ fn sessions(criterion: &mut Criterion) {
     group.finish();
 }
 
-fn serve(session: &mut Session, size: usize, value: &Outcome) {
+fn serve(connection: &mut Connection, size: usize, outcome: &Outcome) {
     loop {
-        match session.next() {
-            Work::Write { .. } => session.finish_write(Ok(vec![Outcome::Done; size]), None),
-            Work::Read => session.finish_read(Ok(&mut |_, _| value.clone())),
-            Work::Wait => break,
+        match connection.next_without_node() {
+            Stop::Run(_) => connection.finish_without_node(iter::repeat_n(outcome, size).cloned()),
+            Stop::Next(Next::Read) => break,
             other => panic!("{other:?}"),
         }
     }
-    assert!(session.output().len() >= 5 * size, "each request has a reply");
-    session.output().take();
+    assert!(connection.output().len() >= 5 * size, "each request has a reply");
+    connection.output().take();
 }
 
 fn store(criterion: &mut Criterion) {

@@ -75,7 +75,7 @@
 //!
 //! # The path of a script
 //!
-//! 1. `src/service/connection/session/scripts.rs:take_job` makes one job of a pipeline's scripts.
+//! 1. `src/service/connection/requests/scripts.rs:take_job` makes one job of a pipeline's scripts.
 //!    The node's thread `script` (`src/node/workers/script.rs:run`) gives it to `work`.
 //! 2. In a round (`src/script_runs/round.rs:run`), each `redis.call` passes
 //!    `src/protocol/script_calls/caller.rs:call`, and `src/store/optimistic/mod.rs:run` executes it

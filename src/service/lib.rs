@@ -1,6 +1,6 @@
 //! The path of a request between a client's session and the replica.
 //!
-//! Begin with [`SessionDriver`], which serves one client, and [`Shell`], which serves one node.
+//! Begin with [`Connection`], which serves one client, and [`Shell`], which serves one node.
 //!
 //! The crate is pure: no thread, no lock, no socket, no clock. A node runs it behind one lock and
 //! with real queues (`node/state/core.rs`, `node/frontend`). The simulator runs it under virtual
@@ -13,7 +13,7 @@
 //! ```text
 //!   client bytes
 //!        │
-//!   protocol::Session ◀──▶ SessionDriver ──Request──▶ Coalescer ──ask──▶ Shell ──step──▶ Replica
+//!   protocol::Session ◀──▶ Connection ──Request──▶ Coalescer ──ask──▶ Shell ──step──▶ Replica
 //!                               ▲                       │                  │                │
 //!                               └────── ClientAnswer ◀──┴────── Inbox ◀── AfterStep ◀── Effects
 //!                                                                          │
@@ -107,10 +107,11 @@ pub use completion::{
     Answer, Answers, CancelToken, ClientAnswer, Consequence, Inbox, ReplyTo, Superseded, Ticket,
     consequence, own_request,
 };
-pub use connection::session::{
-    DecodingWait, LaunchedRun, ParkedSession, Responder, Session, Upload, ValueSize, Work,
+#[cfg(feature = "test-support")]
+pub use connection::testing;
+pub use connection::{
+    Connection, InFlight, Next, ParkedConnection, Upload, ValueSize, wrong_password_delay,
 };
-pub use connection::{InFlight, Next, ParkedDriver, SessionDriver, wrong_password_delay};
 pub use discovery::role_reminders::RoleReminders;
 pub use discovery::sentinel::{MasterChange, MasterWatch, SentinelHosts, SentinelPorts};
 pub use error_counts::ErrorCounts;
@@ -127,8 +128,8 @@ pub use forwarding::forwarded::{Target, with_bytes};
 pub use forwarding::rendering::Rendering;
 pub use forwarding::{plan, retry};
 pub use node_view::{
-    Administration, AwaitedEntry, BlockingPops, KeyTracking, Kind, Monitoring, NodeCommands,
-    NodeState, NodeView, Prefetching, Signal, StoreReads, Throttling, WORK_PERMITS_MAX, WakeUps,
+    Administration, AwaitedEntry, BlockingPops, KeyTracking, Monitoring, NodeCommands, NodeState,
+    NodeView, Prefetching, RunKind, Signal, StoreReads, Throttling, WORK_PERMITS_MAX, WakeUps,
     WorkPermit,
 };
 pub use pubsub::message_order::{Marker, MessageOrder};

@@ -20,7 +20,6 @@ use nodesync_raft::replica::Status;
 use nodesync_store::{ReaderJob, Store};
 
 use crate::blocking::pops::{BlockedId, PopState};
-use crate::connection::session::Work;
 use crate::feed::{Compacted, Page, RedisReplicas};
 use crate::search::{SearchEnd, SearchJob};
 use crate::tracking::ChangeSource;
@@ -39,17 +38,20 @@ pub struct AwaitedEntry {
 /// clients of all nodes wait while such a proposal is applied.
 pub const WORK_PERMITS_MAX: usize = 1;
 
-/// The kinds of work that a node counts for INFO.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Kind {
-    /// A batch for the log.
+/// What a launched run needs from the node.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum RunKind {
+    /// A proposal: the run has a write, or must be ordered by the log.
+    #[default]
     Write,
-    /// A linearizable read.
+    /// A ReadIndex (thesis §6.4), after which its reads are linearizable.
     Read,
-    /// Eventual writes to be stamped.
+    /// Versions for its eventual blind writes: SET without options, MSET, DEL, UNLINK.
     Stamp,
-    /// A read of this node's own state.
-    ReadLocal,
+    /// Nothing: its eventual reads see the node's own state.
+    LocalRead,
+    /// A job at the node's thread for scripts.
+    Script,
 }
 
 /// A permit to propose work that blocks the log for a while. It lasts until it is dropped.
@@ -255,9 +257,9 @@ pub trait Administration {
     /// the client then.
     fn migrate(&self, migration: &Arc<Migration>) -> Option<Reply>;
 
-    /// The time until which CLIENT PAUSE holds back this work, if it does. The node wakes the
-    /// client if the pause ends earlier.
-    fn paused_until(&self, work: &Work) -> Option<Now>;
+    /// The time until which CLIENT PAUSE holds back a command, if it does. The node wakes the
+    /// client if the pause ends earlier. `is_write` is called only during a pause.
+    fn paused_until(&self, is_write: impl Fn() -> bool) -> Option<Now>;
 
     /// True once the client has closed its own connection with CLIENT KILL.
     fn has_closed_itself(&self) -> bool;
@@ -300,8 +302,8 @@ pub trait Monitoring {
     /// True from HOTKEYS START to the end of that count.
     fn counts_keys(&self) -> bool;
 
-    /// Counts a piece of work.
-    fn count(&self, kind: Kind);
+    /// Counts a run for INFO. Script jobs are counted where they run.
+    fn count(&self, kind: RunKind);
 
     /// Counts answered commands. `awaited`: the entry that the latest of them have waited for.
     fn count_answered(&self, profile: &Profile, answered: &Answered, awaited: Option<AwaitedEntry>);
@@ -323,4 +325,17 @@ pub trait Prefetching {
 
     /// True if so many clients share this turn that their keys are worth a common prefetch.
     fn is_in_crowd(&self) -> bool;
+}
+
+/// The [`Store::layout_revision`]: 0 in a cluster of one group.
+#[inline]
+pub(crate) fn layout_revision(view: &impl NodeView) -> u64 {
+    view.store().map_or(0, Store::layout_revision)
+}
+
+/// True if the feature level may be higher in a moment: a new or restored cluster is about to raise
+/// it, and a node that still loads the log may find a higher one there.
+#[inline]
+pub(crate) fn is_level_awaited(view: &impl NodeView) -> bool {
+    view.level() < Level::NEWEST && (view.awaited().is_some() || view.awaits_level())
 }

@@ -2,9 +2,10 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::time::Duration;
 
 use nodesync::protocol::{Access, Awaited, Limits, Parameters, ServerInfo};
-use nodesync::service::Session;
+use nodesync::service::Connection;
 use nodesync::types::{Consistency, Endpoints, NodeId};
 
 use crate::assert_none;
@@ -25,12 +26,12 @@ fn table() -> BTreeSet<String> {
         sentinel: Default::default(),
         purge_request: Default::default(),
     };
-    let mut session = Session::new(1, Arc::new(info));
+    let mut connection = Connection::new(1, Arc::new(info), Duration::ZERO);
     let request = b"*2\r\n$7\r\nCOMMAND\r\n$4\r\nLIST\r\n";
-    session.space()[..request.len()].copy_from_slice(request);
-    session.filled(request.len());
-    let _ = session.next();
-    let reply = String::from_utf8(session.output().take()).unwrap();
+    connection.space()[..request.len()].copy_from_slice(request);
+    connection.filled(request.len());
+    connection.next_without_node();
+    let reply = String::from_utf8(connection.output().take()).unwrap();
     let names = reply.lines().filter(|line| !line.starts_with(['*', '$']));
     let names: BTreeSet<String> =
         names.map(|name| name.trim_start_matches('+').to_ascii_uppercase()).collect();

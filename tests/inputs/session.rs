@@ -18,7 +18,6 @@ use std::sync::Arc;
 use std::task::Waker;
 use std::time::Duration;
 
-use super::limits::tight;
 use nodesync::clock::Now;
 use nodesync::codec::Reader;
 use nodesync::commands::{
@@ -34,18 +33,17 @@ use nodesync::replica::{Recovered, Replica, Settings, Status};
 use nodesync::rng::Rng;
 use nodesync::service::{
     Administration, Answer, AwaitedEntry, BlockedId, BlockingPops, ChangeSource, CommandClassifier,
-    Compacted, KeyTracking, Kind, Monitoring, Next, NodeCommands, NodeState, Page, PopState,
-    Prefetching, RedisReplicas, Request, SearchEnd, SearchJob, SessionDriver, Signal, StoreReads,
+    Compacted, Connection, KeyTracking, Monitoring, Next, NodeCommands, NodeState, Page, PopState,
+    Prefetching, RedisReplicas, Request, RunKind, SearchEnd, SearchJob, Signal, StoreReads,
     Throttling, WakeUps, WorkPermit,
 };
-use nodesync::service::{Session, Work};
-use nodesync::store::Store;
-use nodesync::store::Writer;
+use nodesync::store::{Store, Writer};
 use nodesync::types::{
     Consistency, Database, Endpoints, Failure, Index, Key, KeyState, Level, Lifetime, MemberChange,
     NodeId, Outcome, Rejected, UnixTime, Unserved, Value, Version, Write,
 };
 
+use super::limits::tight;
 use super::reference::{self, Expected};
 use super::{Case, Seeds};
 
@@ -292,7 +290,7 @@ impl Administration for FakeNode<'_> {
         Some(Reply::Simple("NOKEY"))
     }
 
-    fn paused_until(&self, _: &Work) -> Option<Now> {
+    fn paused_until(&self, _: impl Fn() -> bool) -> Option<Now> {
         None
     }
 
@@ -322,7 +320,7 @@ impl Monitoring for FakeNode<'_> {
         false
     }
 
-    fn count(&self, _: Kind) {}
+    fn count(&self, _: RunKind) {}
 
     fn count_answered(&self, _: &Profile, _: &Answered, _: Option<AwaitedEntry>) {}
 
@@ -343,7 +341,7 @@ impl Prefetching for FakeNode<'_> {
 
 /// Session with its driver and its node.
 struct Conversation<'a> {
-    driver: SessionDriver,
+    driver: Connection,
     node: FakeNode<'a>,
     received: usize,
     output: Vec<u8>,
@@ -376,8 +374,7 @@ impl<'a> Conversation<'a> {
         bytes: &[u8],
         mut piece: impl FnMut(usize) -> usize,
     ) -> Conversation<'a> {
-        let session = Session::new(7, Arc::clone(&setting.server_info));
-        let driver = SessionDriver::new(session, Duration::from_secs(1));
+        let driver = Connection::new(7, Arc::clone(&setting.server_info), Duration::from_secs(1));
         let settings = Settings::new(NodeId(5001), vec![NodeId(5001)]);
         let replica =
             Replica::new(Now(0), settings, Recovered::default(), Rng::new(1), &CommandClassifier);

@@ -18,11 +18,10 @@ use nodesync::replica::{Recovered, Replica, Settings, Status};
 use nodesync::rng::Rng;
 use nodesync::service::{
     Administration, Answer, AwaitedEntry, BlockedId, BlockingPops, ChangeSource, CommandClassifier,
-    Compacted, Feed, KeyTracking, Kind, Monitoring, Next, NodeCommands, NodeState, Page, PopState,
-    Prefetching, RedisReplicas, Request, SearchEnd, SearchJob, SessionDriver, Signal, StoreReads,
-    Throttling, WakeUps, WorkPermit,
+    Compacted, Connection, Feed, KeyTracking, Monitoring, Next, NodeCommands, NodeState, Page,
+    PopState, Prefetching, RedisReplicas, Request, RunKind, SearchEnd, SearchJob, Signal,
+    StoreReads, Throttling, WakeUps, WorkPermit,
 };
-use nodesync::service::{Session, Work};
 use nodesync::store::{Applied, AppliedSizes, Change, Store, Writer};
 use nodesync::testing::cold::{spill_changed, spill_in_memory};
 use nodesync::testing::search::run_at_once;
@@ -487,7 +486,7 @@ impl Administration for FakeNode {
         Some(Reply::Simple("NOKEY"))
     }
 
-    fn paused_until(&self, _: &Work) -> Option<Now> {
+    fn paused_until(&self, _: impl Fn() -> bool) -> Option<Now> {
         None
     }
 
@@ -528,7 +527,7 @@ impl Monitoring for FakeNode {
     }
 
     /// Notices that a piece of work begins, so a local read before it has ended.
-    fn count(&self, _: Kind) {
+    fn count(&self, _: RunKind) {
         self.note_local_read();
     }
 
@@ -551,7 +550,7 @@ impl Prefetching for FakeNode {
 
 /// Session with its real driver, and the node that serves it.
 pub struct Driven {
-    driver: SessionDriver,
+    driver: Connection,
     pub node: FakeNode,
     pub output: Vec<u8>,
     pub closed: bool,
@@ -588,9 +587,8 @@ impl Driven {
             sentinel: Default::default(),
             purge_request: Default::default(),
         };
-        let session = Session::new(7, Arc::new(server_info));
         Driven {
-            driver: SessionDriver::new(session, Duration::from_secs(1)),
+            driver: Connection::new(7, Arc::new(server_info), Duration::from_secs(1)),
             node,
             output: Vec::new(),
             closed: false,

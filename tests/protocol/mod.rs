@@ -19,7 +19,6 @@
 mod driven;
 mod limits;
 mod modes;
-mod pipelines;
 mod scripted;
 mod transcript;
 

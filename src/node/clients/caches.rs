@@ -11,14 +11,14 @@
 //! 1. `CLIENT TRACKING ON`: `src/protocol/command/tracking.rs:tracking` reads the options, and
 //!    `track` notes the client.
 //! 2. GET: `src/protocol/connection/tracking.rs:note` keeps the key in the connection. Right before
-//!    the store is read, `src/service/connection/context.rs:track` names it to the node's table
+//!    the store is read, `src/service/connection/caching.rs:track` names it to the node's table
 //!    (`src/service/tracking.rs:note`).
 //! 3. A write: `src/store/changes/hook.rs:notify` lists the changed keys, and
 //!    `src/node/workers/apply.rs:publish_changes` hands them to `src/service/tracking.rs:changed`.
 //!    For eventual writes `src/node/state/core.rs:tell_caches` does so.
 //! 4. The message leaves like a published one (`state/pubsub.rs`), after each reply that may
-//!    hold the old value (`src/service/connection/session/pushes.rs:push`), and before the replies
-//!    to later commands (`src/service/connection/context.rs:invalidate_before`).
+//!    hold the old value (`src/service/connection/replies/pushes.rs:push`), and before the replies
+//!    to later commands (`src/service/connection/caching.rs:invalidate_before`).
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};

@@ -22,7 +22,7 @@ use std::time::Instant;
 
 use nodesync_base::types::{Consumer, REQUEST_COPIES, Reserved, Value};
 use nodesync_protocol::READ_BYTES;
-use nodesync_service::SessionDriver;
+use nodesync_service::Connection;
 
 use super::large_values::LargeValue;
 use super::memory::ClientMemory;
@@ -81,7 +81,7 @@ impl Charge {
 
     /// Updates the memory of a client that waits. `is_blocked` is false if all its replies are
     /// written. Returns true if all clients together now exceed the limit.
-    pub fn update(&mut self, driver: &mut SessionDriver, is_blocked: bool) -> bool {
+    pub fn update(&mut self, driver: &mut Connection, is_blocked: bool) -> bool {
         let own_before = self.own;
         let revision = if is_blocked { driver.held_revision() } else { 0 };
         // Within one revision, values can only disappear, so the old charge is an upper bound.
@@ -107,7 +107,7 @@ impl Charge {
     /// Only this call ends the turn of a complete request, because the request's buffer stays for
     /// as long as the node works on it.
     #[inline]
-    pub fn pause(&mut self, driver: &mut SessionDriver, is_blocked: bool) -> bool {
+    pub fn pause(&mut self, driver: &mut Connection, is_blocked: bool) -> bool {
         let is_over = self.update(driver, is_blocked);
         // A transaction is one request: it would keep its memory while it waits for another turn.
         if let Some((_, commands)) = self.turn
@@ -121,7 +121,7 @@ impl Charge {
 
     /// Calls [`Charge::pause`] for a client that *rests*: it has all its replies, and the node
     /// waits for its next bytes. If memory is tight, first frees the client's spare buffers.
-    pub fn rest(&mut self, driver: &mut SessionDriver) -> bool {
+    pub fn rest(&mut self, driver: &mut Connection) -> bool {
         if self.memory.is_tight() {
             driver.trim_buffers();
         }
@@ -131,7 +131,7 @@ impl Charge {
     /// The most bytes to read from a client that rests. `None` if the client must wait for its
     /// turn. The client is woken when the turn begins.
     #[inline]
-    pub fn read_len_max(&mut self, driver: &mut SessionDriver) -> Option<usize> {
+    pub fn read_len_max(&mut self, driver: &mut Connection) -> Option<usize> {
         if self.turn.is_none() && !self.memory.is_tight() {
             return Some(usize::MAX);
         }
@@ -139,7 +139,7 @@ impl Charge {
     }
 
     #[cold]
-    fn read_len_in_turn(&mut self, driver: &mut SessionDriver) -> Option<usize> {
+    fn read_len_in_turn(&mut self, driver: &mut Connection) -> Option<usize> {
         let Some(upload) = driver.upload() else { return Some(usize::MAX) };
         // A client that pipelines transactions is never charged between two of them. So end its
         // turn here, once it has moved on to the next request.
@@ -171,7 +171,7 @@ impl Charge {
     }
 
     /// True if the node may read more from a client whose earlier commands are still in flight.
-    pub fn may_overlap_more(&self, driver: &SessionDriver) -> bool {
+    pub fn may_overlap_more(&self, driver: &Connection) -> bool {
         // Only a client that rests can take a turn, or pass its turn on.
         let needs_turn = || driver.upload().is_some_and(|upload| upload.len > READ_BYTES);
         let must_rest = self.takes_turn() || self.memory.is_tight() && needs_turn();
@@ -185,7 +185,7 @@ impl Charge {
         }
     }
 
-    fn update_replies(&mut self, driver: &mut SessionDriver, is_blocked: bool) {
+    fn update_replies(&mut self, driver: &mut Connection, is_blocked: bool) {
         self.set_values(if is_blocked { held(driver) } else { HeldValues::default() });
         let admitted = driver.take_reply_memory();
         // Replies from the log, from scripts and from other groups bring no reservation.
@@ -205,7 +205,7 @@ impl Charge {
     }
 
     /// Frees the charge for the replies if all are written. Call it when the output is empty.
-    pub fn note_written(&mut self, driver: &mut SessionDriver) {
+    pub fn note_written(&mut self, driver: &mut Connection) {
         if self.revision != 0 && !driver.has_waiting_replies() {
             self.update(driver, false);
         }
@@ -214,7 +214,7 @@ impl Charge {
     /// Updates the memory of a client that wants to read ahead. False if its buffer, which may
     /// double, would take more than half of the free memory. The client must then go on with the
     /// bytes that it has.
-    pub fn may_read_ahead(&mut self, driver: &mut SessionDriver) -> bool {
+    pub fn may_read_ahead(&mut self, driver: &mut Connection) -> bool {
         self.update(driver, false);
         let has_memory = self.memory.bytes().saturating_add(2 * self.own) <= self.memory.max();
         if !has_memory {
@@ -245,7 +245,7 @@ fn begin_turns(read_turns: &SharedReadTurns, memory: &ClientMemory) {
 }
 
 /// Collects the values in the connection's waiting replies.
-fn held(driver: &SessionDriver) -> HeldValues {
+fn held(driver: &Connection) -> HeldValues {
     let (mut held, mut latest) = (HeldValues::default(), 0);
     driver.for_each_held(|value: &Value| {
         let (address, bytes) = (value.record_address(), value.record_bytes());
@@ -409,45 +409,43 @@ impl Clients {
 
 #[cfg(test)]
 mod tests {
-    use std::task::Waker;
     use std::time::{Duration, Instant};
 
     use nodesync_base::types::{Consistency, FreeMemory, KeyState, NodeId, Outcome, Version};
     use nodesync_protocol::{Limits, READ_BYTES, ServerInfo};
-    use nodesync_service::{Session, Work};
+    use nodesync_service::testing::Stop;
     use nodesync_store::Writer;
 
     use super::*;
 
     const MIB: usize = 1 << 20;
 
-    fn session() -> Session {
+    fn new_connection() -> Connection {
         let server_info = ServerInfo {
             limits: Limits { output_bytes_max: usize::MAX, ..Limits::default() },
             consistency: Consistency::Eventual,
             ..ServerInfo::new(NodeId(1), "1")
         };
-        Session::new(1, Arc::new(server_info))
+        Connection::new(1, Arc::new(server_info), Duration::from_secs(1))
     }
 
-    /// A session that has received and parsed these bytes.
-    fn received(bytes: &[u8]) -> Session {
-        let mut session = session();
-        session.space()[..bytes.len()].copy_from_slice(bytes);
-        session.filled(bytes.len());
-        session.next();
-        session
+    /// A driver that has received and parsed these bytes.
+    fn received(bytes: &[u8]) -> Connection {
+        let mut driver = new_connection();
+        driver.space()[..bytes.len()].copy_from_slice(bytes);
+        driver.filled(bytes.len());
+        driver.next_without_node();
+        driver
     }
 
     /// A connection whose output holds replies to GETs of these values.
-    fn reader(values: &[Value]) -> SessionDriver {
-        let mut session = session();
+    fn reader(values: &[Value]) -> Connection {
+        let mut driver = new_connection();
         if !values.is_empty() {
-            session = received(&b"*2\r\n$3\r\nGET\r\n$1\r\nk\r\n".repeat(values.len()));
-            let mut values = values.iter();
-            session.finish_read(Ok(&mut |_, _| Outcome::Value(values.next().unwrap().clone())));
+            driver = received(&b"*2\r\n$3\r\nGET\r\n$1\r\nk\r\n".repeat(values.len()));
+            driver.finish_without_node(values.iter().cloned().map(Outcome::Value));
         }
-        SessionDriver::new(session, Duration::from_secs(1))
+        driver
     }
 
     fn value(bytes: usize) -> Value {
@@ -558,7 +556,7 @@ mod tests {
         let later = Instant::now() + Duration::from_secs(3_600);
         std::thread::scope(|scope| {
             let writer = scope.spawn(|| {
-                let mut driver = SessionDriver::new(received(&request), Duration::from_secs(1));
+                let mut driver = received(&request);
                 for _ in 0..100_000 {
                     // Nothing would wake a single writer that is told to wait.
                     assert_eq!(charge.read_len_in_turn(&mut driver), Some(READ_BYTES));
@@ -581,7 +579,7 @@ mod tests {
             let (client, mut charge) = client(&clients);
             let mut request = b"*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$99999\r\n".to_vec();
             request.resize(READ_BYTES, b'v');
-            let mut driver = SessionDriver::new(received(&request), Duration::from_secs(1));
+            let mut driver = received(&request);
             assert_eq!(charge.read_len_max(&mut driver), Some(READ_BYTES));
             client.traffic.add_input(READ_BYTES);
             client.rests.store(true, Ordering::Relaxed);
@@ -607,21 +605,21 @@ mod tests {
     }
 
     /// A client that watches this many keys.
-    fn watcher(keys: usize) -> SessionDriver {
+    fn watcher(keys: usize) -> Connection {
         let names: String = (0..keys).map(|key| format!("$7\r\n{key:07}\r\n")).collect();
-        let mut session = session();
+        let mut driver = new_connection();
         let mut request = format!("*{}\r\n$5\r\nWATCH\r\n{names}", keys + 1).into_bytes();
         while !request.is_empty() {
-            let space = session.space();
+            let space = driver.space();
             let len = space.len().min(request.len());
             space[..len].copy_from_slice(&request[..len]);
-            session.filled(len);
+            driver.filled(len);
             request.drain(..len);
         }
-        session.next();
+        driver.next_without_node();
         let states = vec![KeyState::Absent(Version::default()); keys];
-        session.finish_read(Ok(&mut |_, _| Outcome::States(states.clone())));
-        SessionDriver::new(session, Duration::from_secs(1))
+        driver.finish_without_node([Outcome::States(states)]);
+        driver
     }
 
     /// Every command of a client updates its charge.
@@ -630,7 +628,7 @@ mod tests {
         let clients = Clients::new(usize::MAX, Writer::new().store());
         let (_, mut charge) = client(&clients);
         // Take the best of several runs, because other processes may use the processor meanwhile.
-        let mut time = |driver: &mut SessionDriver| {
+        let mut time = |driver: &mut Connection| {
             let once = |_| {
                 let begun = Instant::now();
                 (0..100).for_each(|_| _ = charge.update(driver, false));
@@ -649,8 +647,7 @@ mod tests {
         let clients = Clients::new(10 * MIB, Writer::new().store());
         let (_, mut charge) = client(&clients);
         let begin = format!("*3\r\n$3\r\nSET\r\n$1\r\nk\r\n${}\r\n", 100 * MIB);
-        let session = received(begin.as_bytes());
-        let mut driver = SessionDriver::new(session, Duration::from_secs(1));
+        let mut driver = received(begin.as_bytes());
         let mut received = 0;
         while !charge.update(&mut driver, false) {
             assert!(received < 11 * MIB);
@@ -669,17 +666,16 @@ mod tests {
         let limits = Limits { working_memory, ..Limits::default() };
         let long_requests = Arc::clone(&limits.long_requests);
         let server_info = ServerInfo { limits, ..ServerInfo::new(NodeId(1), "1") };
-        let mut session = Session::new(1, Arc::new(server_info));
+        let mut driver = Connection::new(1, Arc::new(server_info), Duration::from_secs(1));
         let begin = format!("*3\r\n$3\r\nSET\r\n$1\r\nk\r\n${}\r\n", 6 * MIB);
-        session.space()[..begin.len()].copy_from_slice(begin.as_bytes());
-        session.filled(begin.len());
-        while !matches!(session.next(), Work::AwaitMemory) {
-            session.space()[..READ_BYTES / 2].fill(b'v');
-            session.filled(READ_BYTES / 2);
+        driver.space()[..begin.len()].copy_from_slice(begin.as_bytes());
+        driver.filled(begin.len());
+        while !matches!(driver.next_without_node(), Stop::Memory) {
+            driver.space()[..READ_BYTES / 2].fill(b'v');
+            driver.filled(READ_BYTES / 2);
         }
-        assert!(session.reserve_request(Waker::noop()));
+        assert!(driver.reserve_without_node());
         let (client, mut charge) = client(&clients);
-        let mut driver = SessionDriver::new(session, Duration::from_secs(1));
         while driver.input_len() < 5 * MIB {
             let len = driver.space().len().min(64 << 10);
             driver.filled(len);

@@ -11,7 +11,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use mio::Waker;
 use nodesync_client::tls::Tls;
-use nodesync_service::{Answer, Inbox, RequestHandle, RequestTag, SessionDriver, Ticket};
+use nodesync_service::{Answer, Connection, Inbox, RequestHandle, RequestTag, Ticket};
 
 use super::counted::Counted;
 use super::memory::Held;
@@ -53,7 +53,7 @@ pub struct MovedClient {
     pub connection: NewConnection,
     /// The id of the client, which stays in the registry meanwhile.
     pub id: u64,
-    pub driver: SessionDriver,
+    pub driver: Connection,
     /// The connection's memory, counted here until the loop has accounted for it.
     pub held: Held,
     /// True if the limits on unauthenticated connections still apply to it.

@@ -5,9 +5,6 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use nodesync_base::clock::Now;
-use nodesync_commands::Command;
-use nodesync_protocol::NodeRequest;
-use nodesync_service::Work;
 use parking_lot::Mutex;
 
 /// The end time and the mode of the current CLIENT PAUSE.
@@ -43,79 +40,34 @@ impl Pause {
         self.until.lock().map(|(until, _)| until).filter(|until| *until > now)
     }
 
-    /// The time until which `work` has to wait, if it has to. CLIENT UNPAUSE never does.
-    pub fn holds(&self, now: impl FnOnce() -> Now, work: &Work) -> Option<Now> {
+    /// The time until which the pause holds back a command, if it does.
+    pub fn holds(&self, now: impl FnOnce() -> Now, is_write: impl Fn() -> bool) -> Option<Now> {
         if !self.is_on.load(Ordering::Relaxed) {
             return None;
         }
-        let (is_write, is_command) = match work {
-            Work::Write { commands, .. } => (Command::any_changes_data(commands), true),
-            Work::Script { may_write } => (*may_write, true),
-            // As in Redis, PUBLISH counts as a write.
-            Work::Stamp { .. } | Work::Ask(NodeRequest::Publish(_) | NodeRequest::Pop { .. }) => {
-                (true, true)
-            }
-            Work::Ask(NodeRequest::Migrate(_)) => (true, true),
-            Work::Ask(NodeRequest::Search(call)) => (call.row.is_write(), true),
-            Work::Ask(NodeRequest::Unpause | NodeRequest::Level) => (false, false),
-            Work::Read | Work::ReadLocal | Work::Ask(_) => (false, true),
-            Work::Wait
-            | Work::WaitFor(_)
-            | Work::Flush
-            | Work::Close
-            | Work::Resume
-            | Work::AwaitMemory
-            | Work::Delay { .. }
-            | Work::Pause(_) => (false, false),
-        };
         let (until, only_writes) = (*self.until.lock())?;
-        let is_held = if only_writes { is_write } else { is_command };
-        Some(until).filter(|until| is_held && *until > now())
+        Some(until).filter(|until| *until > now() && (!only_writes || is_write()))
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use nodesync_base::types::{Expiry, Publication, Value};
-    use nodesync_commands::{Exec, Get, Set, When};
-
     use super::*;
 
-    fn encoded(commands: &[Command<'_>]) -> Vec<u8> {
-        let mut bytes = Vec::new();
-        commands.iter().for_each(|command| command.encode(&mut bytes));
-        bytes
-    }
-
     #[test]
-    fn a_pause_of_writes_holds_what_changes_data_and_messages() {
+    fn a_pause_holds_writes_or_all_commands_until_its_end() {
         let pause = Pause::default();
-        let (when, expiry) = (When::Always, Expiry::Never);
-        let set = Command::Set(Set { key: b"k", value: b"v", when, get: false, expiry });
-        let get = Command::Get(Get { key: b"k" });
-        let write = |commands: &[u8]| Work::Write {
-            commands: encoded(&[Command::Exec(Exec { watched: Vec::new(), commands })]).into(),
-            eventual: false,
-            may_take_long: false,
-        };
-        let reads = write(&encoded(std::slice::from_ref(&get)));
-        let writes = write(&encoded(&[get, set]));
-        let (channel, message) = (Value::from(*b"c"), Value::from(*b"m"));
-        let publication = Publication { is_sharded: false, channel, message };
-        let publish = Work::Ask(NodeRequest::Publish(publication));
-        let holds = |pause: &Pause, work: &Work| pause.holds(|| Now(5), work);
-        assert_eq!(holds(&pause, &writes), None, "nothing is paused");
+        let holds = |now| [false, true].map(|is_write| pause.holds(|| now, || is_write));
+        assert_eq!(holds(Now(5)), [None; 2], "nothing is paused");
         let until = Now(9);
         pause.begin(Now(5), (until, true));
-        assert_eq!([&reads, &Work::Read].map(|work| holds(&pause, work)), [None; 2]);
-        assert_eq!([&writes, &publish].map(|work| holds(&pause, work)), [Some(until); 2]);
-        assert_eq!(pause.holds(|| until, &writes), None, "its time is over");
-        // Neither a shorter pause nor a looser one weakens the current pause.
+        assert_eq!(holds(Now(5)), [None, Some(until)]);
+        assert_eq!(holds(until), [None; 2], "its time is over");
+        // Neither a shorter pause nor a looser one takes anything away.
         pause.begin(Now(5), (Now(6), false));
         pause.begin(Now(5), (Now(6), true));
-        assert_eq!([&reads, &Work::Read].map(|work| holds(&pause, work)), [Some(until); 2]);
-        assert_eq!(holds(&pause, &Work::Ask(NodeRequest::Unpause)), None);
+        assert_eq!(holds(Now(5)), [Some(until); 2]);
         pause.end();
-        assert_eq!(holds(&pause, &writes), None);
+        assert_eq!(holds(Now(5)), [None; 2]);
     }
 }

@@ -10,9 +10,9 @@
 //!
 //! # The path of a blocking pop
 //!
-//! 1. `BLPOP jobs 0` finds nothing (`src/service/connection/popping.rs:may_pop`), even after the
-//!    node has applied all that was committed before. So `block_on_keys` queues the client, and its
-//!    loop forgets it.
+//! 1. `BLPOP jobs 0` finds nothing (`src/service/connection/waits/popping.rs:may_pop`), even after
+//!    the node has applied all that was committed before. So `block_on_keys` queues the client, and
+//!    its loop forgets it.
 //! 2. The apply thread reports the keys of an `LPUSH` to `changed`. The thread `pop` proposes pops
 //!    for the clients in front, all in one request
 //!    (`src/service/blocking/pops/proposing.rs:next_work`).

@@ -16,7 +16,7 @@ use mio::event::Event;
 use mio::net::TcpStream;
 use nodesync_base::platform::sockets;
 use nodesync_client::tls::{Tls, Wire};
-use nodesync_service::{ParkedDriver, SessionDriver};
+use nodesync_service::{Connection, ParkedConnection};
 
 use super::connection::{
     Caller, STUCK_AFTER, UNREAD_TIMEOUT, WRITE_TIMEOUT, by_a_web_thread, by_the_pool, serve_peer,
@@ -73,7 +73,7 @@ pub enum Stage {
 /// A client that an event loop serves.
 pub struct ConnClient {
     pub client: Arc<ConnectedClient>,
-    pub driver: SessionDriver,
+    pub driver: Connection,
     pub charge: Charge,
     pub awaits: Awaits,
     /// How the loop treats replies that the client does not read.
@@ -94,7 +94,7 @@ pub struct ConnClient {
 /// A client that [awaits an element](Awaits::Element), in a fraction of a [`ConnClient`]'s memory.
 pub struct ParkedClient {
     client: Arc<ConnectedClient>,
-    driver: ParkedDriver,
+    driver: ParkedConnection,
     pub until: Option<Instant>,
     held: Held,
 }
@@ -298,11 +298,7 @@ impl ParkedClient {
 
 impl ConnClient {
     /// A client that has just been admitted.
-    pub fn new(
-        clients: &Clients,
-        client: Arc<ConnectedClient>,
-        driver: SessionDriver,
-    ) -> ConnClient {
+    pub fn new(clients: &Clients, client: Arc<ConnectedClient>, driver: Connection) -> ConnClient {
         let charge = Charge::new(clients, &client);
         let lingering = Lingering::begin();
         let (awaits, unread) = (Awaits::Bytes, Unread::Block);

@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 use nodesync_base::types::error_replies::TLS_ONLY;
 use nodesync_client::tls::{self, Peek, Tls, TlsRequirement, Wire};
 use nodesync_raft::wire::handshake;
-use nodesync_service::SessionDriver;
+use nodesync_service::Connection;
 
 use super::view::{ClientView, TurnTime};
 use crate::clients::lingering::close_gently;
@@ -272,7 +272,7 @@ fn is_http(bytes: &[u8]) -> bool {
 }
 
 /// Removes a client that has left from the registry, and ends its subscriptions.
-pub fn leave(shared: &Shared, client: &Arc<ConnectedClient>, driver: &mut SessionDriver) {
+pub fn leave(shared: &Shared, client: &Arc<ConnectedClient>, driver: &mut Connection) {
     driver.leave(&ClientView { shared, client, turn: TurnTime::begin(shared) });
     let listening = driver.last_listening();
     shared.pubsub.listen(client, &listening, &shared.clients.memory);

@@ -16,7 +16,7 @@ use std::time::Instant;
 
 use nodesync_base::clock::Now;
 use nodesync_service::{
-    Answer, Inbox, LoopClient, Next, ReplyTo, Request, RequestHandle, SessionDriver, Ticket,
+    Answer, Connection, Inbox, LoopClient, Next, ReplyTo, Request, RequestHandle, Ticket,
 };
 
 use self::batcher::{BatcherMailbox, ClientMailbox, ClientRequest};
@@ -69,7 +69,7 @@ pub struct ExternalClient {
     shared: Arc<Shared>,
     batcher: Option<Arc<BatcherMailbox>>,
     client: Arc<ConnectedClient>,
-    driver: SessionDriver,
+    driver: Connection,
     mailbox: Arc<ClientMailbox>,
     /// The ticket of the latest request.
     ticket: Ticket,

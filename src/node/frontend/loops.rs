@@ -479,7 +479,7 @@ impl ServingLoop<'_> {
             let next = client.driver.next_overlapping(&view, &|| coalescer.lock(), id);
             // Do this before anything that waits: an unauthenticated connection may be closed at
             // any time.
-            if conn.stranger.is_some() && client.driver.is_authenticated() {
+            if conn.stranger.is_some() && client.driver.profile().is_authenticated {
                 conn.stranger = None;
             }
             let is_cancellable = client.driver.profile().cancels_on_close;

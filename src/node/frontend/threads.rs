@@ -22,8 +22,8 @@ use std::time::{Duration, Instant};
 use nodesync_base::clock::Now;
 use nodesync_client::tls::{Tls, Wire};
 use nodesync_service::{
-    CancellableInbox, Inbox, LoopClient, Next, NodeState, ReplyTo, Request, RequestHandle,
-    SessionDriver, SharedInbox,
+    CancellableInbox, Connection, Inbox, LoopClient, Next, NodeState, ReplyTo, Request,
+    RequestHandle, SharedInbox,
 };
 use rustix::event::{PollFd, PollFlags, Timespec};
 
@@ -88,7 +88,7 @@ pub fn serve(shared: &Shared, stream: TcpStream, mut tls: Option<Tls>, address: 
         return;
     };
     match &stranger {
-        Some(stranger) if !driver.is_authenticated() => {
+        Some(stranger) if !driver.profile().is_authenticated => {
             stranger.set_is_client(true);
             stranger.set_tell(wire.tls.is_none());
         }
@@ -166,7 +166,7 @@ enum Ended {
 struct ClientThread<'a> {
     shared: &'a Shared,
     client: &'a Arc<ConnectedClient>,
-    driver: SessionDriver,
+    driver: Connection,
     charge: Charge,
     waiter: Arc<Waiter>,
     /// The waiter, wrapped so that the connection sees refused commands in its answers, as it does
@@ -273,7 +273,7 @@ impl ClientThread<'_> {
         let mut view = ClientView { shared: self.shared, client: self.client, turn };
         loop {
             let next = self.driver.next(&view);
-            if self.stranger.is_some() && self.driver.is_authenticated() {
+            if self.stranger.is_some() && self.driver.profile().is_authenticated {
                 self.stranger = None;
             }
             if self.driver.profile().cancels_on_close {

@@ -17,9 +17,9 @@ use nodesync_protocol::{
 use nodesync_raft::replica::Status;
 use nodesync_service::{
     Administration, AwaitedEntry, BlockedId, BlockingPops, CancelToken, ChangeSource, Compacted,
-    KeyTracking, Kind, Monitoring, NodeCommands, NodeState, Page, PopState, Prefetching,
-    RedisReplicas, ReplicaNews, SearchEnd, SearchJob, Signal, StoreReads, Throttling, WakeUps,
-    Work, WorkPermit,
+    KeyTracking, Monitoring, NodeCommands, NodeState, Page, PopState, Prefetching, RedisReplicas,
+    ReplicaNews, RunKind, SearchEnd, SearchJob, Signal, StoreReads, Throttling, WakeUps,
+    WorkPermit,
 };
 use nodesync_store::{ReaderJob, Store};
 
@@ -279,8 +279,8 @@ impl Administration for ClientView<'_> {
         migrate::migrate(self.shared, self.client, migration)
     }
 
-    fn paused_until(&self, work: &Work) -> Option<Now> {
-        let holds = || self.shared.clients.pause.holds(|| self.now(), work);
+    fn paused_until(&self, is_write: impl Fn() -> bool) -> Option<Now> {
+        let holds = || self.shared.clients.pause.holds(|| self.now(), &is_write);
         let is_paused = &self.client.is_paused;
         if holds().is_some() {
             is_paused.store(true, Ordering::Relaxed);
@@ -341,13 +341,14 @@ impl Monitoring for ClientView<'_> {
         self.shared.statistics.hot_keys.is_on()
     }
 
-    fn count(&self, kind: Kind) {
+    fn count(&self, kind: RunKind) {
         let clients = &self.shared.clients;
         let counter = match kind {
-            Kind::Write => &clients.writes,
-            Kind::Read => &clients.reads,
-            Kind::Stamp => &clients.stamps,
-            Kind::ReadLocal => &clients.local_reads,
+            RunKind::Write => &clients.writes,
+            RunKind::Read => &clients.reads,
+            RunKind::Stamp => &clients.stamps,
+            RunKind::LocalRead => &clients.local_reads,
+            RunKind::Script => return,
         };
         counter.fetch_add(1, Ordering::Relaxed);
     }

@@ -16,7 +16,7 @@
 //! 2. The asked node passes it to its thread `sweep`
 //!    (`src/node/server_commands/members.rs:change_members`), which proposes the next list of
 //!    members (`src/base/types/members.rs:after`).
-//!    `src/service/connection/events.rs:change_members` waits until it is committed.
+//!    `src/service/connection/waits/events.rs:change_members` waits until it is committed.
 //! 3. The leader appends the list unless `src/raft/replica/dispatch/members.rs:members_refusal` has
 //!    a reason. Every replica uses the list in its log
 //!    (`src/raft/replica/dispatch/members.rs:meet_members`), and `src/node/peers/roster.rs:follow`

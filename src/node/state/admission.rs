@@ -13,7 +13,7 @@ use std::sync::atomic::Ordering;
 use nodesync_client::tls::Tls;
 use nodesync_commands::table::excerpt;
 use nodesync_protocol::{AuditEvent, AuditKind, setting};
-use nodesync_service::{Session, SessionDriver};
+use nodesync_service::Connection;
 use socket2::SockRef;
 
 use super::shared::Shared;
@@ -99,7 +99,7 @@ pub fn admit(
     stream: &mut impl Write,
     address: SocketAddr,
     certified_names: Option<Vec<String>>,
-) -> Option<(Arc<ConnectedClient>, SessionDriver)> {
+) -> Option<(Arc<ConnectedClient>, Connection)> {
     let max = shared.places();
     // Slots beyond `max` are for peers, which have up to two connections each. Unauthenticated
     // connections are closed when a peer needs a slot, but other connections stay. So if the
@@ -132,16 +132,17 @@ pub fn new_driver(
     client: &ConnectedClient,
     is_at_sentinel_port: bool,
     certified_names: Option<Vec<String>>,
-) -> SessionDriver {
-    let mut session = Session::new(client.id, Arc::clone(&shared.server_info));
-    session.set_sizes(Arc::clone(&shared.value_size));
-    session.conn_mut().audit_as(|| client.peer_address());
+) -> Connection {
+    let mut connection =
+        Connection::new(client.id, Arc::clone(&shared.server_info), shared.config.request_timeout);
+    connection.set_sizes(Arc::clone(&shared.value_size));
+    connection.state_mut().audit_as(|| client.peer_address());
     if is_at_sentinel_port {
-        session.conn_mut().serve_only_sentinel();
+        connection.state_mut().serve_only_sentinel();
     }
     if let Some(names) = certified_names {
-        session.conn_mut().node.clock = shared.core.time();
-        session.conn_mut().certify(names);
+        connection.state_mut().node.clock = shared.core.time();
+        connection.state_mut().certify(names);
     }
-    SessionDriver::new(session, shared.config.request_timeout)
+    connection
 }

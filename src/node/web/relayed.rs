@@ -45,7 +45,7 @@ impl Relayed {
         let Some((client, driver)) = admit(shared, socket.as_fd(), &mut far, address, None) else {
             return Ok(Relayed { stream, client: None, began_open: false, _counted });
         };
-        let began_open = driver.is_authenticated();
+        let began_open = driver.profile().is_authenticated;
         // A loop only reads, writes, peeks and shuts down, which every stream socket can do.
         let far = TcpStream::from(OwnedFd::from(far));
         let counted = shared.clients.connect();

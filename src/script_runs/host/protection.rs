@@ -1,7 +1,7 @@
 //! A search query inside MULTI runs only after the transaction has committed
-//! (`service/connection/session/late_reads.rs`), so it would see writes that the client has queued
-//! after it. This file aborts a transaction whose later write touches a document that the query may
-//! cover: a hash or a JSON value under one of the index's key prefixes.
+//! (`service/connection/transaction/late_reads.rs`), so it would see writes that the client has
+//! queued after it. This file aborts a transaction whose later write touches a document that the
+//! query may cover: a hash or a JSON value under one of the index's key prefixes.
 
 use bytes::Bytes;
 use nodesync_base::types::{Database, Key, Outcome};

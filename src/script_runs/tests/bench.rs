@@ -16,7 +16,7 @@ use nodesync_lua::{Aborted, Engine, Host, Invocation, Isolated, Resp};
 use nodesync_persistence::testing::cold::{spill_changed, spill_in_memory};
 use nodesync_protocol::{Job, JobAfter, JobEnd, JobHandle, NodeRequest, Reply, ServerInfo};
 use nodesync_raft::replica::ReadId;
-use nodesync_service::{Answer, Request, RequestHandle, Session, Ticket};
+use nodesync_service::{Answer, Connection, Request, RequestHandle, Ticket};
 use nodesync_store::testing::requests::{encoded, raise_level};
 use nodesync_store::{Applied, ReaderJob, Store, Writer};
 
@@ -140,7 +140,7 @@ impl ScriptShell for Log {
 }
 
 pub struct Bench {
-    pub scripts: Scripts<Box<Session>>,
+    pub scripts: Scripts<Box<Connection>>,
     pub node: Rc<Node>,
     pub log: Log,
     writer: Writer,
@@ -171,8 +171,9 @@ impl Bench {
     /// Submits requests that semicolons separate, after `change` has seen their job. A request
     /// with a leading `!` is a script that declares the first argument, and makes that call.
     pub fn submit_with(&mut self, requests: &str, change: &dyn Fn(&mut Job)) -> JobHandle {
-        let mut session = Box::new(Session::new(1, Arc::new(ServerInfo::new(NodeId(2), ""))));
-        session.conn_mut().node.level = self.level;
+        let server_info = Arc::new(ServerInfo::new(NodeId(2), ""));
+        let mut connection = Box::new(Connection::new(1, server_info, Duration::ZERO));
+        connection.state_mut().node.level = self.level;
         let mut bytes = String::new();
         for request in requests.split("; ") {
             let mut words: Vec<&str> = request.trim_start_matches('!').split(' ').collect();
@@ -184,13 +185,14 @@ impl Bench {
             bytes += &format!("*{}\r\n", words.len());
             bytes.extend(words.iter().map(|word| format!("${}\r\n{word}\r\n", word.len())));
         }
-        session.space()[..bytes.len()].copy_from_slice(bytes.as_bytes());
-        session.filled(bytes.len());
-        let work = Session::next(&mut session);
-        let mut job = session.job_of(0).unwrap_or_else(|| panic!("{requests}: {work:?}"));
+        connection.space()[..bytes.len()].copy_from_slice(bytes.as_bytes());
+        connection.filled(bytes.len());
+        let stop = connection.next_without_node();
+        let mut job =
+            connection.job_without_node().unwrap_or_else(|| panic!("{requests}: {stop:?}"));
         change(&mut job);
         let handle = job.handle.clone();
-        self.scripts.submit(self.node.now(), session, job);
+        self.scripts.submit(self.node.now(), connection, job);
         handle
     }
 
@@ -312,15 +314,15 @@ impl Bench {
 }
 
 /// The first word of each line of a job's replies, and a `?` for each step that has come back.
-fn show(session: &mut Session, end: JobEnd) -> String {
+fn show(connection: &mut Connection, end: JobEnd) -> String {
     let returned = match &end {
         JobEnd::Done { rest, .. } => rest.len(),
         JobEnd::Returned(job) => job.steps.len(),
         _ => 0,
     };
-    session.finish_job(end, None);
+    connection.finish_job_without_node(end);
     let mut bytes = Vec::new();
-    session.output().write_to(&mut bytes).unwrap();
+    connection.output().write_to(&mut bytes).unwrap();
     let text = String::from_utf8(bytes).unwrap();
     let lines = text.lines().filter(|line| *line == "$-1" || !line.starts_with(['$', '*']));
     let words = lines.map(|line| line.trim_start_matches([':', '+']).split(' ').next().unwrap());

@@ -1,27 +1,26 @@
-//! Sends the later runs of a connection while the oldest one waits, so that they share its commit.
+//! A pipeline of several runs would wait for one commit after the other. So a connection of an
+//! event loop sends its later runs while the oldest run waits, and they share its commit.
 //!
-//! | run | after a write in flight | after a job in flight |
+//! | run | after a write in flight | after a script job in flight |
 //! |---|---|---|
 //! | reads | ask for a ReadIndex | ask for a ReadIndex |
 //! | with a write | joins the write's batch, or names its proposal | becomes a job that names it |
 //! | with a script | a job that names the write's proposal | a job that names it |
 //!
 //! Reads are executed only when their run is the oldest. They must not see a later write, so they
-//! go through the log after all if one comes before then.
+//! go through the log after all if such a write is sent before then.
 
 use std::ops::Deref;
 
 use bytes::Bytes;
 use nodesync_protocol::{JobAfter, ReadConsistency};
 
-use super::admission::is_too_early;
-use super::context::RunContext;
-use super::pipeline::{Pipeline, SendPoint, SentAs};
-use super::waiting::RunWait;
-use super::{Next, reading, routing, scripting, writing};
+use super::runs::in_flight::SendPoint;
+use super::runs::phase::SentAs;
+use super::waits::{Wait, admission, reading, routing, scripting, writing};
+use super::{Connection, Next};
 use crate::batching::coalescer::{Coalescer, LoopClient, WHOLE_ENTRY};
-use crate::connection::session::Work;
-use crate::node_view::{Kind, NodeView};
+use crate::node_view::{NodeView, RunKind};
 use crate::shell::Request;
 
 /// After this many jobs without a script, the chain drains once. Otherwise a single script would
@@ -31,122 +30,114 @@ const PLAIN_JOBS_MAX: usize = 256;
 /// A job predicts the results of at most this many bytes of the writes before it.
 const PREDICTED_BYTES_MAX: usize = 64 << 10;
 
-/// The result of an attempt to send a run.
-enum SendResult {
-    /// The node's scripts have it.
-    Submitted,
-    /// The front end must act first.
-    Need(Next),
-    /// It waits until a run before it has its answer.
-    Stalled,
-}
-
-/// A client of a loop whose oldest run waits.
+/// A connection of an event loop whose oldest run waits.
 pub(super) struct Lookahead<'a, C> {
-    pub cx: &'a mut RunContext,
-    pub pipeline: &'a mut Pipeline,
-    pub waiting: &'a mut RunWait,
+    pub connection: &'a mut Connection,
     pub coalescer: &'a dyn Fn() -> C,
     pub client: LoopClient,
 }
 
 impl<C: Deref<Target = Coalescer>> Lookahead<'_, C> {
-    /// Sends as many runs as it can. Returns the client's next need.
+    /// Sends as many runs as it can. Returns the front end's next task.
     #[inline(never)]
     pub fn send(mut self, view: &impl NodeView) -> Next {
-        let has_capacity = view.may_overlap_more(self.cx.session.own_bytes());
+        let has_capacity = view.may_overlap_more(self.connection.buffered_bytes());
         // The request for a rest may leave another rest, which later runs would overtake. And a
         // stop waits for the requests in flight.
-        if self.cx.session.run().is_rest() || view.is_stopping() || !has_capacity {
-            self.pipeline.stall();
+        if self.connection.run().is_rest() || view.is_stopping() || !has_capacity {
+            self.stall();
         }
-        while self.pipeline.is_open() {
-            let Some(point) =
-                self.pipeline.send_point().filter(|_| !(self.coalescer)().is_congested())
-            else {
-                self.pipeline.stall();
+        while self.connection.runs.may_send_more() {
+            let point = self.connection.runs.send_point();
+            let Some(point) = point.filter(|_| !(self.coalescer)().is_congested()) else {
+                self.stall();
                 break;
             };
-            let Some(work) = self.work_at(view, point.unsent) else { break };
-            match self.send_next(view, point, work) {
-                SendResult::Submitted => {}
-                SendResult::Need(next) => return next,
-                SendResult::Stalled => self.pipeline.stall(),
+            if !self.launch_up_to(view, point.unsent) {
+                break;
+            }
+            if let Some(next) = self.send_next(view, point) {
+                return next;
             }
         }
         Next::Read
     }
 
-    /// The work of a later run, which the session may have to parse first.
-    fn work_at(&mut self, view: &impl NodeView, at: usize) -> Option<Work> {
-        while self.pipeline.work_at(at).is_none() && self.pipeline.parse_ahead(self.cx, view) {}
-        self.pipeline.work_at(at).cloned()
+    /// Parses ahead until the run at this position is launched. False if that is not possible yet.
+    fn launch_up_to(&mut self, view: &impl NodeView, at: usize) -> bool {
+        let answer = |profile: &_, tracking: &_| view.answer(profile, tracking);
+        while self.connection.runs.launched_ahead() < at {
+            let launch = |connection: &mut Connection| connection.launch_early(view.turn(), answer);
+            if !self.connection.parse(view, launch) {
+                return false;
+            }
+        }
+        true
     }
 
-    /// Sends the first unsent run, which has this work, or reads that must precede it in the log.
-    fn send_next(&mut self, view: &impl NodeView, point: SendPoint, work: Work) -> SendResult {
-        if !self.may_send(view, point.unsent, &work) {
-            return SendResult::Stalled;
-        }
-        match work {
-            Work::Read => {
-                view.count(Kind::Read);
-                self.pipeline.send(point.unsent, SentAs::ReadIndex, 0, false);
-                return SendResult::Need(Next::Ask(Request::Read));
+    /// Sends the first unsent run, or the reads that must precede it in the log.
+    fn send_next(&mut self, view: &impl NodeView, point: SendPoint) -> Option<Next> {
+        let run = self.connection.runs.at(point.unsent);
+        let batch = match run.kind() {
+            RunKind::Write if let Some(batch) = self.batch_at(view, point.unsent) => Some(batch),
+            kind if admission::holds_early_run(view, run, kind) => return self.stall(),
+            RunKind::Read if reading::are_served(view, run.unanswered()) => {
+                view.count(RunKind::Read);
+                self.note_sent(point.unsent, SentAs::ReadIndex, 0, false);
+                return Some(Next::Ask(Request::Read));
             }
-            Work::Script { .. } => self.pipeline.plain_jobs = 0,
-            _ => {}
-        }
-        let Some(at) = point.first_reads else {
-            return self.link(view, point.unsent, work, point.last_link);
+            RunKind::Script => {
+                self.connection.runs.plain_jobs = 0;
+                None
+            }
+            _ => return self.stall(),
         };
-        match self.cx.session.run_at(at).as_write() {
-            Some(reads) if self.may_send(view, at, &reads) => {
-                self.link(view, at, reads, point.last_link)
-            }
-            _ => SendResult::Stalled,
-        }
+        let Some(at) = point.first_reads else {
+            return self.link(view, point.unsent, batch, point.last_link);
+        };
+        let Some(reads) = self.batch_at(view, at) else { return self.stall() };
+        self.link(view, at, Some(reads), point.last_link)
     }
 
-    /// True if the run at this position can begin now, and needs one request to this group.
-    fn may_send(&self, view: &impl NodeView, at: usize, work: &Work) -> bool {
-        let session = &self.cx.session;
-        if view.paused_until(work).is_some() || is_too_early(view, work) {
-            return false;
+    /// The run at this position as a write batch, even if it only reads. `None` unless the batch
+    /// can begin now, and needs exactly one request to this group.
+    fn batch_at(&self, view: &impl NodeView, at: usize) -> Option<Bytes> {
+        let run = self.connection.runs.at(at);
+        if !run.is_batch() || admission::holds_early_run(view, run, RunKind::Write) {
+            return None;
         }
-        match work {
-            Work::Read => reading::are_served(view, session.run_at(at).encoded()),
-            Work::Write { commands, eventual, may_take_long } => {
-                view.store().is_none_or(|it| !it.has_cold() || it.plan_loads(commands).is_none())
-                    && writing::chunks_of(self.cx, view, commands, *may_take_long).is_none()
-                    && (!eventual || view.undrained(commands).0.is_empty())
-                    && view.store().and_then(|it| routing::unless_served(it, commands)).is_none()
-            }
-            work => matches!(work, Work::Script { .. }),
-        }
+        let batch = Bytes::copy_from_slice(run.unanswered());
+        let is_plain = view
+            .store()
+            .is_none_or(|store| !store.has_cold() || store.plan_loads(&batch).is_none())
+            && writing::chunks_of(self.connection, view, &batch, run.may_take_long()).is_none()
+            && (!run.is_eventual() || view.undrained(&batch).0.is_empty())
+            && view.store().and_then(|store| routing::unless_served(store, &batch)).is_none();
+        is_plain.then_some(batch)
     }
 
-    /// Adds a run to the chain, after its `last` link.
+    /// Adds a run to the chain, after its `last` link. A run with scripts has no `batch`.
     fn link(
         &mut self,
         view: &impl NodeView,
         at: usize,
-        work: Work,
+        batch: Option<Bytes>,
         last: Option<SentAs>,
-    ) -> SendResult {
-        match (work, last) {
+    ) -> Option<Next> {
+        let plain_jobs = &mut self.connection.runs.plain_jobs;
+        match (batch, last) {
             // Only the thread for scripts knows the proposal of a job.
-            (_, Some(SentAs::Job(job))) if self.pipeline.plain_jobs < PLAIN_JOBS_MAX => {
-                self.pipeline.plain_jobs += 1;
+            (_, Some(SentAs::Job(job))) if *plain_jobs < PLAIN_JOBS_MAX => {
+                *plain_jobs += 1;
                 self.submit(view, at, Some(JobAfter::Job(job)))
             }
-            (_, Some(SentAs::Job(_))) => SendResult::Stalled,
-            (Work::Write { commands, .. }, last) => {
-                self.pipeline.plain_jobs = 0;
-                self.propose(view, at, commands, last.is_some())
+            (_, Some(SentAs::Job(_))) => self.stall(),
+            (Some(batch), last) => {
+                *plain_jobs = 0;
+                self.propose(view, at, batch, last.is_some())
             }
-            (_, None) => self.submit(view, at, None),
-            (_, Some(_)) => {
+            (None, None) => self.submit(view, at, None),
+            (None, Some(_)) => {
                 let latest_write = (self.coalescer)().latest_write(self.client);
                 match latest_write {
                     Some(write) => self.submit(view, at, Some(JobAfter::Write(write))),
@@ -160,56 +151,60 @@ impl<C: Deref<Target = Coalescer>> Lookahead<'_, C> {
         &mut self,
         view: &impl NodeView,
         at: usize,
-        commands: Bytes,
+        batch: Bytes,
         follows: bool,
-    ) -> SendResult {
+    ) -> Option<Next> {
+        let run = self.connection.runs.at(at);
         // NOLOOP knows the client's own changes by their entry, which must hold nothing else.
         // Neither may a cancellation take the writes of other clients along.
-        let is_alone = !self.cx.session.run_at(at).keys().written.is_empty()
-            || self.cx.session.profile().cancels_on_close;
-        let count = if is_alone { WHOLE_ENTRY } else { self.cx.session.run_at(at).command_count() };
-        if follows && !(self.coalescer)().may_follow(self.client, &commands, count) {
+        let is_alone = !run.keys.written.is_empty() || self.connection.profile().cancels_on_close;
+        let count = if is_alone { WHOLE_ENTRY } else { run.command_count() };
+        if follows && !(self.coalescer)().may_follow(self.client, &batch, count) {
             return self.await_proposal();
         }
-        view.count(Kind::Write);
-        let keys = self.cx.session.run_at(at).keys();
-        if !keys.are_none() {
-            view.track(keys);
+        view.count(RunKind::Write);
+        if !run.keys.are_none() {
+            view.track(&run.keys);
         }
-        self.note_sent(at, SentAs::Log(Some(commands.clone())), count, follows);
-        SendResult::Need(Next::Ask(Request::Write(commands)))
+        self.note_sent(at, SentAs::Log(Some(batch.clone())), count, follows);
+        Some(Next::Ask(Request::Write(batch)))
     }
 
-    fn submit(&mut self, view: &impl NodeView, at: usize, after: Option<JobAfter>) -> SendResult {
-        let Some(mut job) = self.cx.session.job_of(at) else { return SendResult::Stalled };
+    fn submit(&mut self, view: &impl NodeView, at: usize, after: Option<JobAfter>) -> Option<Next> {
+        let Some(mut job) = self.connection.job_of(at) else { return self.stall() };
+        let runs = &mut self.connection.runs;
         if job.consistency == ReadConsistency::Local || !scripting::is_served(view, &mut job) {
-            self.cx.session.return_steps(at, job.steps);
-            return SendResult::Stalled;
+            runs.at_mut(at).put_steps_back(job.steps);
+            return self.stall();
         }
         if matches!(after, Some(JobAfter::Write(_))) {
-            let writes =
-                self.pipeline.writes_in_flight().map(|at| self.cx.session.run_at(at).encoded());
-            let writes: Vec<&[u8]> = writes.collect();
-            if writes.iter().map(|it| it.len()).sum::<usize>() <= PREDICTED_BYTES_MAX {
+            let writes: Vec<&[u8]> = runs.writes_in_flight().map(|run| run.unanswered()).collect();
+            if writes.iter().map(|write| write.len()).sum::<usize>() <= PREDICTED_BYTES_MAX {
                 job.earlier_commands = writes.concat();
             }
         }
         job.after = after;
-        let handle = scripting::submit(view, job, self.cx.session.run_at(at).keys());
+        let handle = scripting::submit(view, job, &runs.at(at).keys);
         self.note_sent(at, SentAs::Job(handle), 0, false);
-        SendResult::Submitted
+        None
     }
 
     fn note_sent(&mut self, at: usize, way: SentAs, count: usize, follows: bool) {
         if at == 0 {
-            *self.waiting = way.waiting();
+            self.connection.wait = Wait::for_answer(&way);
         }
-        self.pipeline.send(at, way, count, follows);
+        self.connection.runs.note_sent(at, way, count, follows);
+    }
+
+    /// Sends nothing more until the oldest run has its answer.
+    fn stall(&mut self) -> Option<Next> {
+        self.connection.runs.stall();
+        None
     }
 
     /// Waits for the end of the loop's turn, at which the client's latest write gets its name.
-    fn await_proposal(&self) -> SendResult {
+    fn await_proposal(&self) -> Option<Next> {
         (self.coalescer)().hurry(self.client);
-        SendResult::Need(Next::Yield)
+        Some(Next::Yield)
     }
 }

@@ -1,120 +1,172 @@
-//! The driver of one client's [`Session`]: it turns work into requests to the shell, and answers
-//! into replies. Every front end, the simulator and the tests drive their clients with it.
+//! One client's connection as a state machine: the client's bytes go in, and requests to the shell
+//! and replies come out. It never blocks and never touches a socket, so event loops, threads, the
+//! simulator and the tests all serve their clients with the same code.
 //!
-//! It never waits and never touches a socket. The front end moves the bytes, and decides how to
-//! wait for an answer:
+//! A front end moves the bytes, and does what [`Connection::next`] returns:
 //!
 //! ```text
 //! loop {
-//!     match driver.next(view) {
-//!         Read     => write output(); read into space(), then filled(n)
-//!         ReadFor(d) => the same, but go on if nothing comes for that long
+//!     match connection.next(view) {
+//!         Read     => write output(); read into space(), then call filled(n)
+//!         Ask(r)   => submit r to the shell, and give its answer to complete()
+//!         Wait(t)  => go on when the node wakes the client, or at the time t
 //!         Flush    => write output()
-//!         Ask(r)   => ask the shell for r; its part of the answer goes to complete()
-//!         Wait(t)  => go on when the node wakes the client, or at this time
-//!         WaitWhileOpen(t) => the same, and end when the client leaves
-//!         Yield    => serve other clients first
-//!         Delay(d) => write nothing and read nothing for that long, then go on
-//!         Close    => write output(), close
+//!         Close    => write output(), and close the socket
+//!         …
 //!     }
 //! }
 //! ```
 //!
-//! Only the oldest run of a connection has a wait, and gets replies. The later runs stand in the
-//! `pipeline`, which sends them ahead and keeps their answers until each is the oldest.
+//! # Runs and waits
 //!
-//! | file | idea |
+//! A *run* is a batch of consecutive commands that take the same route, so a pipeline of a thousand
+//! SETs needs one proposal and one round trip. The connection has one queue of runs, and one state:
+//! the *wait* of its oldest run. While it is idle, it parses requests and launches the next run.
+//! The run begins its wait, the wait submits a request, and the answer becomes replies.
+//!
+//! ```text
+//!  bytes ─▶ input ─▶ requests ─▶ runs ─▶ waits ─ Next::Ask ─▶ shell
+//!  bytes ◀────────── replies ◀────────── waits ◀─ complete ── answer
+//! ```
+//!
+//! | module | job |
 //! |---|---|
-//! | `pipeline` | the queue of runs: their requests in flight, and their early answers |
-//! | `lookahead` | whether a later run is sent now, and how it names its predecessor |
-//! | `waiting` | the wait of the oldest run, which is one of the kinds below |
-//! | `reading`, `writing`, `scripting` | the waits of runs |
-//! | `read_pass` | executes reads on the client's thread |
-//! | `read_tasks`, `cold_window` | the reads and the replies that wait for reader threads |
-//! | `popping`, `searching`, `rdb`, `events`, `exchange` | the waits of single commands |
-//! | `psync` | the wait that serves a replica of Redis until its connection ends |
-//! | `admission` | work that may not begin yet |
-//! | `routing`, `retrying` | between a wait and the log: other groups, and refused commands |
-//! | `parked` | a small form of a driver that is blocked on keys |
-//! | `checks` | in tests: the real memory of requests and of the connection |
-//! | `context` | what all waits share |
+//! | `input` | splits the received bytes into requests |
+//! | `requests` | adds each request to a run, answers it at once, or leaves it in the input |
+//! | `transaction` | holds the watched keys, and the commands since MULTI |
+//! | `runs` | queues the runs, each with its request in flight or its early answer |
+//! | `waits` | takes the oldest run, or a request for the node, to its result |
+//! | `lookahead` | sends later runs while the oldest run waits |
+//! | `replies` | writes replies and pushed messages in order |
+//! | `statistics` | collects the entries of SLOWLOG, COMMANDLOG and HOTKEYS |
+//! | `buffers` | lets the front end fill, drain and measure the buffers |
+//! | `caching` | registers the keys that the client caches |
+//! | `parked` | shrinks a connection that is blocked on keys |
+//! | `checks` | compares real and counted memory in tests |
+//!
+//! # Invariants
+//!
+//! - Replies leave in the order of the requests. Only the oldest run gets replies.
+//! - A request that needs no store (PING, MULTI, a syntax error) waits within its run for its turn.
+//!   A *barrier* (INFO, AUTH, BLPOP) stays in the input until all earlier requests have replies.
+//! - [`Limits`] and the bytes that the client has sent bound the memory. While the output is full,
+//!   the connection takes no further request.
 
-mod admission;
+mod buffers;
+mod caching;
 mod checks;
-mod cold_window;
-mod context;
-mod events;
-mod exchange;
+mod input;
 mod lookahead;
 mod parked;
-mod pipeline;
-mod popping;
-mod psync;
-mod rdb;
-mod read_pass;
-mod read_tasks;
-mod reading;
-mod retrying;
-mod routing;
-mod scripting;
-mod searching;
-pub mod session;
-mod waiting;
-mod writing;
+mod replies;
+mod requests;
+mod runs;
+mod statistics;
+#[cfg(any(test, feature = "test-support"))]
+pub mod testing;
+#[cfg(test)]
+mod tests;
+mod transaction;
+mod waits;
 
 use std::ops::Deref;
+use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
 use nodesync_base::clock::Now;
-use nodesync_base::types::{Index, Rejected, Reserved, Value};
-use nodesync_protocol::{Listening, MoveNotice, Output, Profile, Push};
-use nodesync_store::Store;
+use nodesync_base::types::{Key, QueuePlace};
+use nodesync_commands::table::ReplyShape;
+use nodesync_protocol::{ConnState, Limits, MoveNotice, Profile, Protocol, ServerInfo};
 
-use self::context::{Polled, RunContext, layout_revision};
+use self::input::RequestReader;
 use self::lookahead::Lookahead;
-pub use self::parked::ParkedDriver;
-use self::pipeline::{Pipeline, RunState, SentAs};
-use self::reading::ReadWait;
-use self::retrying::{Retry, is_sent_back};
-use self::waiting::RunWait;
-use self::writing::WriteWait;
-use crate::batching::coalescer::{Coalescer, LoopClient, RequestTag, Requester, WHOLE_ENTRY};
-use crate::cold::write_loads::{Loading, WriteLoads};
+pub use self::parked::ParkedConnection;
+use self::replies::Responder;
+use self::requests::index_check::IndexChecks;
+use self::requests::long_request::LongRequest;
+pub use self::requests::long_request::Upload;
+use self::requests::router::Router;
+use self::runs::RunQueue;
+pub use self::runs::in_flight::InFlight;
+pub use self::runs::reply_sizes::ValueSize;
+use self::runs::run::Run;
+use self::transaction::Transaction;
+use self::waits::Wait;
+pub use self::waits::admission::wrong_password_delay;
+use self::waits::cold_window::ColdReplyWaits;
+use self::waits::read_tasks::ReadTasks;
+use self::waits::retrying::Retry;
+use crate::batching::coalescer::{Coalescer, LoopClient, RequestTag, Requester};
+use crate::cold::write_loads::WriteLoads;
 use crate::completion::ClientAnswer;
-use crate::connection::session::{Session, Upload, Work};
 use crate::forwarding::forwarded::ForwardedRequest;
-use crate::node_view::NodeView;
+use crate::node_view::{AwaitedEntry, NodeView, RunKind};
 use crate::shell::Request;
+use crate::tracking::ChangeSource;
 
-/// The most runs of local reads in one call. Each of them may walk the whole store.
+/// The most runs of local reads in one call. Each run may walk the whole store.
 const LOCAL_READS_MAX: usize = 16;
 
 /// From this many bytes on, replies are written even within a pipeline.
 const OUTPUT_BYTES: usize = 64 << 10;
 
-/// The wait after a first wrong password. Each further one on the same connection doubles it.
-const WRONG_PASSWORD_DELAY_MIN: Duration = Duration::from_millis(100);
+/// One client's requests, from their bytes to their replies.
+pub struct Connection {
+    /// The part that commands read and change: user, database, protocol, subscriptions.
+    state: ConnState,
+    request_timeout: Duration,
 
-/// The longest wait after a wrong password.
-const WRONG_PASSWORD_DELAY_MAX: Duration = Duration::from_secs(1);
+    // The requests that belong to no run yet.
+    reader: RequestReader,
+    long: LongRequest,
+    index_checks: IndexChecks,
+    transaction: Transaction,
+    router: Router,
+    /// After a request has asked for the feature level: true if the node has found it. Requests
+    /// that arrived together share the answer, or each would wait for a time-out of its own.
+    has_found_level: Option<bool>,
+    /// True once the client has sent a line that no health check sends.
+    is_by_hand: bool,
+    /// The revision of the layout by which a slot-aware client is redirected.
+    redirects_revision: u64,
 
-/// A client's session, with what the client waits for.
-pub struct SessionDriver {
-    cx: RunContext,
-    pipeline: Pipeline,
-    /// The wait of the oldest run.
-    waiting: RunWait,
-    /// Commands of that wait that go to the log again, …
+    runs: RunQueue,
+    responder: Responder,
+
+    wait: Wait,
+    /// The use of the answer, while the connection waits for a request to the node.
+    answer_use: AnswerUse,
+    /// Commands of the wait that must be proposed again.
     retry: Option<Box<Retry>>,
-    /// … or among several groups, to their owners.
+    /// Commands of the wait that the log has sent back, and that go to the groups that own them.
     refused: Option<Box<ForwardedRequest>>,
-    /// A write of that wait whose values are being loaded, with the number of its outcomes. It
-    /// keeps them in memory until its answer.
-    loads: Option<(Box<WriteLoads>, usize)>,
+    /// The cold values of the wait's write. They stay in memory until its answer.
+    loads: Option<Box<WriteLoads>>,
+
+    // Facts about the oldest run that outlast a single wait.
+    /// The time at which the run, or the request to the node, was launched.
+    launched: Now,
+    /// The log entry that the latest answered run has waited for.
+    awaited: Option<AwaitedEntry>,
+    /// True if the run, or a command that waits for the feature level, has had a ReadIndex.
+    has_read_index: bool,
+    /// Set once a read of the run has needed a reader thread.
+    read_tasks: Option<Box<ReadTasks>>,
+    /// With NOLOOP: the sources of changes that hold only writes of the run. `None` if its entries
+    /// also bring eventual writes into the log, which may be another client's.
+    own_changes: Option<Vec<ChangeSource>>,
+    /// The keys that the client would cache, although it may hear of no change to them.
+    uncached: Vec<Key>,
+
+    /// True once the client has sent an eventual write.
+    has_stamped: bool,
+    /// The client's place in the queue for working memory.
+    memory_place: QueuePlace,
+    cold_replies: ColdReplyWaits,
 }
 
-/// What the client needs next.
+/// The next task of the front end. Each step of a connection returns one, or `None` if the
+/// connection can take another step at once.
 #[derive(Debug)]
 pub enum Next {
     /// Write the output, then read more bytes, as far as [`InFlight`] allows.
@@ -125,67 +177,92 @@ pub enum Next {
     Flush,
     /// Write the output and close the connection.
     Close,
-    /// Pass this request to the shell, then call [`SessionDriver::complete`] with the answer.
+    /// Pass this request to the shell, then call [`Connection::complete`] with the answer.
     Ask(Request),
     /// This call has taken long: serve other clients, then call again.
     Yield,
-    /// Wait for this long, then call again, and write nothing meanwhile. It slows down clients that
-    /// guess passwords: each guess costs this time and a connection.
+    /// Wait for this long, then call again, and write nothing meanwhile. This slows down clients
+    /// that guess passwords: each guess costs this time and a connection.
     Delay(Duration),
     /// Wait until the node wakes the client, but at most until this time, then call again. Messages
     /// may be written meanwhile. Calling too early does no harm.
     Wait(Now),
-    /// The same, but the wait may last for ever. It must end when the client leaves.
+    /// Wait as for [`Next::Wait`], but perhaps for ever. The wait must end when the client leaves.
     WaitWhileOpen(Option<Now>),
 }
 
-/// The requests that a client waits for, after [`Next::Ask`] or [`Next::Read`].
+/// What becomes of the answer to a request to the node. During a check the client's request stays
+/// in the input, and is parsed again afterwards.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum InFlight {
-    /// There are none: the client has all its replies.
-    Nothing,
-    /// One request, beside which the front end neither reads nor writes.
-    Exclusive,
-    /// Runs, beside which it writes, and reads if the driver [wants](SessionDriver::wants_input).
-    Runs,
+enum AnswerUse {
+    /// The answer is the client's reply, in this shape.
+    Reply(ReplyShape),
+    /// The answer says whether the node knows the cluster's feature level.
+    LevelCheck,
+    /// The answer describes the index that the request changes.
+    IndexCheck,
+    /// The answer says whether a query in a transaction is independent of the writes after it.
+    QueryCheck,
 }
 
-impl SessionDriver {
-    /// Drives a new session. `request_timeout` bounds WAIT.
-    pub fn new(session: Session, request_timeout: Duration) -> SessionDriver {
-        let cx = RunContext::new(session, request_timeout);
-        let pipeline = Pipeline::default();
-        SessionDriver {
-            cx,
-            pipeline,
-            waiting: RunWait::Idle,
+impl Connection {
+    /// A new connection. `id` is its number on this node, which CLIENT ID returns.
+    pub fn new(id: u64, server_info: Arc<ServerInfo>, request_timeout: Duration) -> Connection {
+        Connection::with_state(ConnState::new(id, server_info), request_timeout)
+    }
+
+    fn with_state(state: ConnState, request_timeout: Duration) -> Connection {
+        Connection {
+            responder: Responder::new(state.server_info.output_bytes_max()),
+            state,
+            request_timeout,
+            reader: RequestReader::default(),
+            long: LongRequest::default(),
+            index_checks: IndexChecks::default(),
+            transaction: Transaction::default(),
+            router: Router::default(),
+            has_found_level: None,
+            is_by_hand: false,
+            redirects_revision: 0,
+            runs: RunQueue::default(),
+            wait: Wait::Idle,
+            answer_use: AnswerUse::Reply(ReplyShape::Plain),
             retry: None,
             refused: None,
             loads: None,
+            launched: Now::default(),
+            awaited: None,
+            has_read_index: false,
+            read_tasks: None,
+            own_changes: None,
+            uncached: Vec::new(),
+            has_stamped: false,
+            memory_place: QueuePlace::default(),
+            cold_replies: ColdReplyWaits::default(),
         }
     }
 
-    /// Does all work that needs no waiting, then returns what the client needs next. The client has
-    /// one request at a time.
+    /// Does all work that needs no waiting, then returns the front end's next task. The client has
+    /// one request in flight at a time.
     pub fn next(&mut self, view: &impl NodeView) -> Next {
         if self.is_cancelled(view) {
             return Next::Close;
         }
-        match self.checked(|driver| driver.serve_oldest(view)) {
+        match self.checked(|connection| connection.serve_oldest(view)) {
             Some(next) => next,
             // The job has time-outs of its own, so this time only has to be far.
-            None if self.pipeline.oldest_job().is_some() => {
-                self.after_flush(Next::Wait(view.now() + self.cx.request_timeout))
+            None if self.runs.oldest_job().is_some() => {
+                self.after_flush(Next::Wait(view.now() + self.request_timeout))
             }
             None => Next::Read,
         }
     }
 
-    /// Like [`next`](Self::next), but it sends later runs while the oldest one waits. Add each
-    /// request to the coalescer with its [`requester`](Self::requester). After [`Next::Read`], call
-    /// again when bytes or an answer have come, or when the node wakes the client.
+    /// Like [`next`](Self::next), but sends later runs while the oldest run waits. Add each request
+    /// to the coalescer with its [`requester`](Self::requester). After [`Next::Read`], call again
+    /// when bytes or an answer have come, or when the node wakes the client.
     ///
-    /// `coalescer` may take a lock, because the driver keeps its result only for a moment.
+    /// `coalescer` may take a lock, because the connection keeps its result only for a moment.
     #[inline]
     pub fn next_overlapping<C: Deref<Target = Coalescer>>(
         &mut self,
@@ -196,30 +273,93 @@ impl SessionDriver {
         if self.is_cancelled(view) {
             return Next::Close;
         }
-        self.checked(|driver| match driver.serve_oldest(view) {
+        self.checked(|connection| match connection.serve_oldest(view) {
             Some(next) => next,
-            None if driver.has_later_requests() && driver.pipeline.is_open() => {
-                let SessionDriver { cx, pipeline, waiting, .. } = driver;
-                Lookahead { cx, pipeline, waiting, coalescer, client }.send(view)
+            None if connection.has_later_requests() && connection.runs.may_send_more() => {
+                Lookahead { connection, coalescer, client }.send(view)
             }
             None => Next::Read,
         })
     }
 
-    /// True if the client has cancelled its commands (`cancellation.rs`).
+    /// True if the client has cancelled its commands (`shell/cancellation.rs`).
     #[inline]
     fn is_cancelled(&self, view: &impl NodeView) -> bool {
-        self.cx.session.profile().cancels_on_close && view.has_hung_up()
+        self.profile().cancels_on_close && view.has_hung_up()
     }
 
-    /// Describes the latest [`Next::Ask`] of this client to its coalescer.
-    pub fn requester(&self, client: LoopClient) -> Requester {
-        Requester { client, ..self.pipeline.latest }
+    /// Serves one run after the other. `None` once the oldest run waits for a request in flight.
+    fn serve_oldest(&mut self, view: &impl NodeView) -> Option<Next> {
+        let mut local_reads = 0;
+        loop {
+            if self.runs.must_wait() {
+                self.take_job_ends(view);
+                if self.runs.must_wait() {
+                    return None;
+                }
+            }
+            let next = if !self.is_idle() {
+                self.poll(view)
+            } else if local_reads == LOCAL_READS_MAX {
+                return Some(Next::Yield);
+            } else if self.responder.new_output() >= OUTPUT_BYTES {
+                return Some(Next::Flush);
+            } else {
+                let next = self.begin_next(view);
+                if self.is_about_to_read_locally() {
+                    local_reads += 1;
+                    // The loop prefetches the keys of all clients that yield here together.
+                    if local_reads == 1 && view.is_in_crowd() && self.run().has_short_reads() {
+                        return Some(Next::Yield);
+                    }
+                }
+                next
+            };
+            self.invalidate_uncached(view);
+            match next {
+                Some(Next::Ask(request)) => {
+                    if let Some(request) = self.send(view, request) {
+                        return Some(Next::Ask(request));
+                    }
+                }
+                None => {}
+                Some(next) => return Some(next),
+            }
+        }
+    }
+
+    /// Parses requests until a run or a request to the node begins a wait, or until the front end
+    /// must act.
+    #[inline]
+    fn begin_next(&mut self, view: &impl NodeView) -> Option<Next> {
+        let next = self.parse(view, Connection::launch_next);
+        let is_node_request = matches!(self.wait, Wait::NodeRequest(_));
+        // Report now, so that INFO counts all earlier commands of this client.
+        if is_node_request || self.state.answered().is_due() {
+            self.report(view);
+        }
+        if matches!(next, Some(Next::Read)) {
+            return next;
+        }
+        let continues_run =
+            is_node_request && self.responder.has_waiting_replies() || self.run().is_rest();
+        if continues_run {
+            self.launched = self.launched.max(view.turn());
+        } else {
+            self.launched = view.turn();
+            self.awaited = None;
+            self.has_read_index = false;
+        }
+        match next {
+            None if !is_node_request && self.run().phase.is_early() => self.resume(view),
+            Some(Next::Flush) => self.flush_or_await_window(),
+            next => next,
+        }
     }
 
     /// Takes the client's part of the answer to the latest [`Next::Ask`].
     pub fn complete(&mut self, view: &impl NodeView, answer: ClientAnswer<'_>) {
-        self.complete_tagged(view, self.pipeline.latest.tag, answer);
+        self.complete_tagged(view, self.runs.latest_request().tag, answer);
     }
 
     /// Takes the answer to any request in flight.
@@ -229,515 +369,142 @@ impl SessionDriver {
         tag: RequestTag,
         answer: ClientAnswer<'_>,
     ) {
-        if self.pipeline.end_oldest(tag, &answer) {
-            let polled = self.checked(|driver| driver.take(view, answer));
+        if self.runs.end_oldest(tag, &answer) {
             // This can only be a yield, and other clients have had their turns during the wait.
-            _ = self.follow(view, polled);
+            _ = self.checked(|connection| connection.take(view, answer));
+            self.invalidate_uncached(view);
         } else {
-            self.pipeline.keep(&mut self.cx.session, tag, answer);
+            self.runs.keep_early_answer(tag, answer);
         }
     }
 
-    /// Takes the ends of the client's jobs that have come.
+    /// Takes the results of the client's script jobs that have ended.
     pub fn take_job_ends(&mut self, view: &impl NodeView) {
-        while let Some(tag) = self.pipeline.oldest_job()
+        while let Some(tag) = self.runs.oldest_job()
             && let Some(end) = view.job_end()
         {
             self.complete_tagged(view, tag, ClientAnswer::Job(Box::new(end)));
         }
     }
 
-    /// Serves one run after the other. `None` once the oldest waits for a request in flight.
-    fn serve_oldest(&mut self, view: &impl NodeView) -> Option<Next> {
-        let mut local_reads = 0;
-        loop {
-            if self.pipeline.must_wait() {
-                self.take_job_ends(view);
-                if self.pipeline.must_wait() {
-                    return None;
-                }
-            }
-            let polled = if !matches!(self.waiting, RunWait::Idle) {
-                self.poll(view)
-            } else if local_reads == LOCAL_READS_MAX {
-                return Some(Next::Yield);
-            } else if self.cx.session.responder().new_output() >= OUTPUT_BYTES {
-                return Some(Next::Flush);
-            } else {
-                let work = self.cx.next_work(view);
-                local_reads += usize::from(matches!(work, Work::ReadLocal));
-                match work {
-                    Work::Wait => return Some(Next::Read),
-                    Work::Resume => self.resume(view),
-                    // The loop prefetches the keys of all clients that yield here together.
-                    Work::ReadLocal
-                        if local_reads == 1
-                            && view.is_in_crowd()
-                            && reading::are_short(&self.cx.session) =>
-                    {
-                        self.waiting = RunWait::Held(Box::new(work));
-                        return Some(Next::Yield);
-                    }
-                    work => self.waiting.begin(&mut self.cx, view, work),
-                }
-            };
-            if let Some(next) = self.follow(view, polled) {
-                return Some(next);
-            }
-        }
-    }
-
-    /// Makes the first of the later runs the oldest.
-    fn resume(&mut self, view: &impl NodeView) -> Polled {
-        let run = self.pipeline.pop();
-        self.cx.forbid_caching_linked();
-        if run.is_proposed() && self.cx.has_tracked_writes() {
-            self.cx.own_changes = Some(Vec::new());
-        }
-        match run.state {
-            RunState::Unsent => self.waiting.begin(&mut self.cx, view, run.work),
-            RunState::Sent(sent) => {
-                self.cx.launched = run.launched;
-                self.waiting = sent.way.waiting();
-                self.pipeline.set_oldest(sent);
-                Polled::Continue
-            }
-            RunState::Answered(way, answer) => {
-                self.cx.launched = run.launched;
-                self.waiting = way.waiting();
-                self.take(view, answer)
-            }
-        }
-    }
-
-    fn poll(&mut self, view: &impl NodeView) -> Polled {
-        if self.loads.is_some() {
-            return Polled::Load;
-        }
-        match (self.refused.take(), &self.retry) {
-            (Some(request), _) => Polled::Ask(Request::Forwarded(*request), 0),
-            (None, Some(retry)) => retry.poll(&mut self.cx, view),
-            (None, None) => self.waiting.poll(&mut self.cx, view),
-        }
-    }
-
-    /// Gives an answer to the wait, unless some of its commands must be sent again first.
-    #[inline]
-    fn take(&mut self, view: &impl NodeView, mut answer: ClientAnswer<'_>) -> Polled {
-        if self.cx.session.profile().redirect.is_some() {
-            self.invalidate_before(view, &answer);
-        }
-        let has_withheld = self.loads.is_some() && self.end_loads(&mut answer);
-        let has_stopped = match &answer {
-            ClientAnswer::Outcomes(all, _) if has_withheld || layout_revision(view) > 0 => {
-                all.iter().any(is_sent_back)
-            }
-            // A single group sends back all commands after the first one that it sends back.
-            ClientAnswer::Outcomes(all, _) => all.last().is_some_and(is_sent_back),
-            ClientAnswer::Unserved(_) => true,
-            _ => false,
-        };
-        if has_stopped || self.retry.is_some() {
-            return self.take_partial(view, answer);
-        }
-        self.waiting.take(&mut self.cx, view, answer)
-    }
-
-    /// Takes an answer that has not the final outcomes of all commands. The rest goes again.
-    #[cold]
-    fn take_partial(&mut self, view: &impl NodeView, mut answer: ClientAnswer<'_>) -> Polled {
-        match answer {
-            // Only the session can replace the name of a WATCH by its states.
-            ClientAnswer::Outcomes(outcomes, entry) if self.has_pending_states() => {
-                return writing::hand_back(&mut self.cx, view, outcomes, entry);
-            }
-            ClientAnswer::Unserved(why) if why.may_spare_others() && self.has_pending_states() => {
-                return writing::hand_back(&mut self.cx, view, Vec::new(), 0);
-            }
-            // Only the router knows the owners.
-            ClientAnswer::Outcomes(outcomes, entry)
-                if layout_revision(view) > 0 && outcomes.iter().any(is_sent_back) =>
-            {
-                self.refused = Some(Box::new(ForwardedRequest::Rest(outcomes, entry)));
-                return Polled::Continue;
-            }
-            ClientAnswer::Outcomes(outcomes, entry) if self.retry.is_none() => {
-                self.retry = Some(Retry::new(&self.cx, view.now(), outcomes, entry));
-                return Polled::Continue;
-            }
-            ClientAnswer::Unserved(why) if self.cx.must_rediscover(view, why) => {
-                return Polled::Disconnect;
-            }
-            // The refusal of a whole proposal must not end its reads and deletions.
-            ClientAnswer::Unserved(why) if why.may_spare_others() && self.retry.is_none() => {
-                if let RunWait::Write(writing) = &self.waiting {
-                    let pending = writing.as_sent_back(&self.cx, why);
-                    self.retry = pending.map(|it| Retry::new(&self.cx, view.now(), it, 0));
-                }
-            }
-            _ => {}
-        }
-        if let Some(retry) = &mut self.retry {
-            let Some(whole) = retry.take(&mut self.cx, view.now(), answer) else {
-                return Polled::Continue;
-            };
-            self.retry = None;
-            answer = whole;
-        }
-        self.waiting.take(&mut self.cx, view, answer)
-    }
-
-    /// Tells a client that tracks keys of the changes before an answer. A follower may have applied
-    /// them only during the wait, although their writers had their replies before it.
-    #[cold]
-    fn invalidate_before(&mut self, view: &impl NodeView, answer: &ClientAnswer<'_>) {
-        // No message may precede the confirmation of its subscription, or enter a file.
-        if matches!(self.waiting, RunWait::Exchange(_) | RunWait::Rdb(_) | RunWait::Psync(_)) {
-            return;
-        }
-        let owes_one_reply = self.cx.session.owes_one_reply();
-        let mut own = match answer {
-            ClientAnswer::Outcomes(_, entry) => *entry..entry.saturating_add(1),
-            // A job may take several entries.
-            ClientAnswer::Job(end) if let Some(entry) = end.first_entry() => entry..Index::MAX,
-            ClientAnswer::Stamped { .. } if owes_one_reply => return,
-            _ => context::NO_OWN_ENTRIES,
-        };
-        // The invalidations of a lone write are at their place already: after its reply.
-        if owes_one_reply {
-            own.end = own.start;
-        }
-        let reads_anew =
-            matches!((&self.waiting, answer), (RunWait::Read(_), ClientAnswer::MayRead))
-                && self.cx.read_tasks.is_none();
-        self.cx.invalidate_before(view, own, reads_anew);
-    }
-
-    /// True if the oldest run waits for a write that only the session can send again.
-    #[inline]
-    fn has_pending_states(&self) -> bool {
-        self.cx.session.run().has_pending_states() && matches!(self.waiting, RunWait::Write(_))
-    }
-
-    /// Acts on the progress of the wait. Returns the client's next need, if that follows from it.
-    #[inline]
-    fn follow(&mut self, view: &impl NodeView, polled: Polled) -> Option<Next> {
-        match polled {
-            Polled::Continue => None,
-            Polled::Done | Polled::DoneSlowly => {
-                self.waiting = RunWait::Idle;
-                self.cx.invalidate_uncached(view);
-                matches!(polled, Polled::DoneSlowly).then_some(Next::Yield)
-            }
-            Polled::Restart(work, until) => {
-                self.waiting = RunWait::Held(work);
-                until.map(|until| self.after_flush(Next::Wait(until)))
-            }
-            Polled::Ask(Request::Write(commands), count)
-                if view.store().is_some_and(Store::has_cold) =>
-            {
-                self.load_and_ask(view, commands, count)
-            }
-            Polled::Load => self.poll_loads(view),
-            Polled::Ask(request, count) => Some(Next::Ask(self.ask(view, request, count))),
-            Polled::Submitted(handle) => {
-                self.pipeline.send(0, SentAs::Job(handle), 0, false);
-                None
-            }
-            Polled::Sleep(next) => Some(self.after_flush(next)),
-            Polled::Need(next) => Some(next),
-            Polled::Disconnect => {
-                self.waiting = RunWait::Disconnect;
-                self.retry = None;
-                None
-            }
-        }
-    }
-
-    /// Proposes a write, or first hands its cold values to the readers.
-    #[inline(never)]
-    fn load_and_ask(
-        &mut self,
-        view: &impl NodeView,
-        commands: Bytes,
-        count: usize,
-    ) -> Option<Next> {
-        let store = view.store().expect("only a store has cold values");
-        let Some(loads) = WriteLoads::plan(store, &commands) else {
-            return Some(Next::Ask(self.ask(view, Request::Write(commands), count)));
-        };
-        self.loads = Some((loads, count));
-        None
-    }
-
-    /// Proposes that write once the readers are done.
-    #[cold]
-    fn poll_loads(&mut self, view: &impl NodeView) -> Option<Next> {
-        let (store, (loads, count)) = view.store().zip(self.loads.as_mut())?;
-        let count = *count;
-        let now = view.now();
-        let place = &mut self.cx.memory_place;
-        let mut submit = |job| view.submit_read(job);
-        let until = match loads.poll(now, store, place, &view.waker(), &mut submit) {
-            Loading::Running => loads.waits_since(now) + self.cx.request_timeout,
-            Loading::Paused(until) => until,
-            Loading::Ready(commands) => {
-                return Some(Next::Ask(self.ask(view, Request::Write(commands), count)));
-            }
-        };
-        // The disk hangs.
-        if until <= now {
-            let polled = self.take(view, ClientAnswer::Unserved(Rejected::Busy.into()));
-            return self.follow(view, polled);
-        }
-        Some(self.after_flush(Next::Wait(until)))
-    }
-
-    /// Frees the loaded values, and gives withheld commands their errors. True if there are any.
-    #[cold]
-    fn end_loads(&mut self, answer: &mut ClientAnswer<'_>) -> bool {
-        let Some((loads, _)) = self.loads.take() else { return false };
-        if let ClientAnswer::Outcomes(outcomes, _) = answer {
-            loads.explain(outcomes);
-        }
-        loads.has_withheld()
-    }
-
-    /// Routes a request of the oldest run, and notes that it is in flight.
-    #[inline]
-    fn ask(&mut self, view: &impl NodeView, mut request: Request, count: usize) -> Request {
-        let writing = match &self.waiting {
-            RunWait::Write(writing) if self.retry.is_none() => Some(writing),
-            _ => None,
-        };
-        if let Some(store) = view.store().filter(|store| store.layout_revision() > 0)
-            // If a slot has left just now, the log sends such a write back.
-            && !self.has_pending_states()
-        {
-            let commands_done = writing.map(WriteWait::commands_done);
-            request = routing::route(&mut self.cx, store, request, commands_done);
-            if matches!(writing, Some(WriteWait::Whole(_))) {
-                request = routing::with_piggybacked(&mut self.cx, request);
-            }
-            // The run's later reads must be newer than its effects in another group.
-            self.cx.has_read_index &= !matches!(request, Request::Forwarded(_));
-        }
-        let has_withheld = self.loads.as_ref().is_some_and(|(loads, _)| loads.has_withheld());
-        // Later runs can follow only a request that stands for its whole run.
-        let way = match (&request, writing) {
-            (Request::Read, _) if matches!(self.waiting, RunWait::Read(_)) => SentAs::ReadIndex,
-            (Request::Write(_), Some(WriteWait::Whole(_))) if !has_withheld => SentAs::Log(None),
-            _ => SentAs::Exclusive,
-        };
-        let is_alone = self.cx.own_changes.is_some() || self.cx.session.profile().cancels_on_close;
-        let count = if is_alone { WHOLE_ENTRY } else { count };
-        self.pipeline.send(0, way, count, false);
-        request
-    }
-
-    /// Lets the client get its earlier replies before it waits.
-    fn after_flush(&mut self, wait: Next) -> Next {
-        if self.cx.session.responder().new_output() == 0 {
-            return wait;
-        }
-        // A client that does not read would miss its turn, and hold up the queue.
-        self.cx.leave_memory_queue();
-        Next::Flush
-    }
-
     /// Tells the node that the client has no more requests. Call it after [`Next::Read`], before
     /// the output is written: whoever has seen a reply then finds its command in the statistics.
     pub fn rest(&mut self, view: &impl NodeView) {
-        view.rest(self.cx.session.profile());
-        if !self.cx.session.conn().answered().is_empty() {
-            self.cx.report(view);
+        view.rest(self.profile());
+        if !self.state.answered().is_empty() {
+            self.report(view);
         }
     }
 
-    /// Ends what the client waits for, because it has left.
+    /// Ends the wait of a client that has left.
     pub fn leave(&mut self, view: &impl NodeView) {
-        if let RunWait::Pop(popping) = &self.waiting
-            && let Some(id) = popping.blocked_id()
-        {
-            view.leave_queues(id);
-        }
-        if let RunWait::Psync(replica) = &self.waiting {
-            replica.leave(view);
-        }
-        self.cx.report(view);
+        self.wait.leave(view);
+        self.report(view);
+    }
+
+    /// The oldest run.
+    #[inline]
+    fn run(&self) -> &Run {
+        self.runs.current()
+    }
+
+    #[inline]
+    fn is_idle(&self) -> bool {
+        matches!(self.wait, Wait::Idle)
+    }
+
+    /// Ends the wait, because its result has come.
+    #[inline]
+    fn become_idle(&mut self) {
+        self.wait = Wait::Idle;
+    }
+
+    #[inline]
+    fn is_about_to_read_locally(&self) -> bool {
+        matches!(self.wait, Wait::Launched) && self.run().kind() == RunKind::LocalRead
+    }
+
+    /// True if a run must keep its commands, because the line protocol repeats the key of a SET in
+    /// its reply.
+    #[inline]
+    fn repeats_keys(&self) -> bool {
+        self.profile().protocol == Protocol::Line
+    }
+
+    fn limits(&self) -> &Limits {
+        &self.state.server_info.limits
     }
 }
 
-/// The state of the client, and the buffers of its session.
-impl SessionDriver {
-    /// The requests that the client waits for.
-    pub fn in_flight(&self) -> InFlight {
-        self.pipeline.in_flight()
+/// What the front end needs to know about the client.
+impl Connection {
+    /// The connection's description of itself.
+    #[inline]
+    pub fn profile(&self) -> &Profile {
+        &self.state.profile
     }
 
-    /// True if further requests could be sent beside the [runs in flight](InFlight::Runs).
-    pub fn wants_input(&self) -> bool {
-        self.pipeline.is_open() && self.cx.session.wants_input()
+    /// The state that commands see, so that the node can set up a new connection.
+    pub fn state_mut(&mut self) -> &mut ConnState {
+        &mut self.state
     }
 
-    /// True if the client has sent more than its oldest run.
-    pub fn has_later_requests(&self) -> bool {
-        self.input_len() > 0 || self.pipeline.has_later_runs()
+    /// Lets the connection look up the sizes of values. Without that, all replies count as short.
+    pub fn set_sizes(&mut self, value_size: ValueSize) {
+        self.runs.set_sizes(value_size);
     }
 
-    /// True if runs are queued after the oldest one.
-    pub fn has_later_runs(&self) -> bool {
-        self.pipeline.has_later_runs()
+    /// Describes the latest [`Next::Ask`] of this client to its coalescer.
+    pub fn requester(&self, client: LoopClient) -> Requester {
+        Requester { client, ..*self.runs.latest_request() }
     }
 
     /// The number of outcomes that the answer to the latest [`Request::Write`] must have for this
     /// client, or `WHOLE_ENTRY`.
     pub fn commands_under_way(&self) -> usize {
-        self.pipeline.latest.count
+        self.runs.latest_request().count
     }
 
-    /// The encoded reads under way, if they are too few to be prefetched by themselves. A loop
-    /// prefetches those of many clients together.
+    /// The requests that the client waits for.
+    pub fn in_flight(&self) -> InFlight {
+        self.runs.in_flight()
+    }
+
+    /// True if the client has sent more than its oldest run.
+    pub fn has_later_requests(&self) -> bool {
+        self.input_len() > 0 || self.has_later_runs()
+    }
+
+    /// True if launched runs wait for their turn.
+    pub fn has_later_runs(&self) -> bool {
+        self.runs.has_early_runs()
+    }
+
+    /// The encoded reads that come next, if they are too few to be prefetched by themselves. A loop
+    /// prefetches the reads of many clients together.
     pub fn short_reads(&self) -> Option<&[u8]> {
-        let reads_now = match &self.waiting {
-            RunWait::Held(work) => matches!(**work, Work::ReadLocal),
-            waiting => matches!(waiting, RunWait::Read(ReadWait::Strong)),
-        };
-        let session = &self.cx.session;
-        (reads_now && reading::are_short(session)).then(|| session.run().encoded())
+        let reads_next = self.is_about_to_read_locally() || self.wait.awaits_read_index();
+        (reads_next && self.run().has_short_reads()).then(|| self.run().unanswered())
     }
 
     /// True while a reader thread works on the next reply.
     pub fn awaits_reader(&self) -> bool {
-        matches!(self.waiting, RunWait::ColdWindow(_) | RunWait::Read(ReadWait::Readers { .. }))
+        self.wait.awaits_reader()
     }
 
     /// True while the client is in the queues of keys, or has not taken the element that it got.
     pub fn is_blocked_on_keys(&self) -> bool {
-        matches!(&self.waiting, RunWait::Pop(popping) if popping.blocked_id().is_some())
+        matches!(&self.wait, Wait::Pop(pop) if pop.blocked_id().is_some())
     }
 
-    /// The memory of the client, without the values that it shares with the store.
-    pub fn own_bytes(&self) -> usize {
-        let waiting = match &self.waiting {
-            RunWait::Stamp(stamping) => stamping.own_bytes(),
-            RunWait::Pop(popping) => popping.own_bytes(),
-            _ => 0,
-        };
-        let read_tasks = self.cx.read_tasks.as_ref().map_or(0, |it| it.own_bytes());
-        self.cx.session.own_bytes() + waiting + read_tasks + self.pipeline.own_bytes()
-    }
-
-    /// Increases whenever the client begins to share values with the store.
-    pub fn held_revision(&self) -> u64 {
-        self.cx.session.responder().held_revision() + self.pipeline.answers_kept
-    }
-
-    /// Calls a function for each shared value in the replies that the client has not got.
-    pub fn for_each_held(&self, mut visit: impl FnMut(&Value)) {
-        self.pipeline.for_each_held(&mut visit);
-        self.cx.session.responder().for_each_held(visit);
-    }
-
-    /// See [`Session::space`].
-    pub fn space(&mut self) -> &mut [u8] {
-        self.cx.session.space()
-    }
-
-    /// See [`Session::filled`].
-    pub fn filled(&mut self, len: usize) {
-        self.cx.session.filled(len);
-    }
-
-    /// The number of received bytes that no request has consumed yet.
-    pub fn input_len(&self) -> usize {
-        self.cx.session.input_len()
-    }
-
-    /// The incomplete request, unless it has working memory.
-    pub fn upload(&self) -> Option<Upload> {
-        self.cx.session.upload()
-    }
-
-    /// Frees the spare capacity of a client that has all its replies.
-    pub fn trim_buffers(&mut self) {
-        self.cx.session.trim_buffers();
-    }
-
-    /// Frees all spare capacity of a client that the node lets wait.
-    pub fn fit_buffers(&mut self) {
-        self.cx.session.fit_buffers();
-    }
-
-    /// Frees the received bytes of a client that is closed once its request is answered.
-    pub fn drop_input(&mut self) {
-        self.cx.session.drop_input();
-    }
-
-    /// Makes the session choose its protocol by the bytes that it has.
-    pub fn stop_reading_ahead(&mut self) {
-        self.cx.session.stop_reading_ahead();
-    }
-
-    /// See [`Session::end_input`].
-    pub fn end_input(&mut self) -> bool {
-        self.cx.session.end_input()
-    }
-
-    /// See [`Session::output`].
-    pub fn output(&mut self) -> &mut Output {
-        self.cx.session.output()
-    }
-
-    /// See [`Session::buffer_unread`].
-    pub fn buffer_unread(&mut self, bytes_max: usize) -> bool {
-        self.cx.session.buffer_unread(bytes_max)
-    }
-
-    /// See [`Session::push`].
-    pub fn push(&mut self, push: &Push) -> bool {
-        self.cx.session.push(push)
-    }
-
-    /// True if the node may send messages to the client at any time: it listens to channels, tracks
-    /// keys, wants notices or is a replica.
+    /// True if the node may send messages to the client at any time: the client listens to
+    /// channels, tracks keys, wants notices or is a replica.
     pub fn listens(&self) -> bool {
-        let profile = self.cx.session.profile();
+        let profile = self.profile();
         profile.topics != [0; 4]
             || profile.is_replica
             || profile.redirect.is_some()
             || profile.move_notice != MoveNotice::None
             || profile.takes_role_reminders()
     }
-
-    /// The change of the node's tables that ends all subscriptions, because the client leaves.
-    pub fn last_listening(&self) -> Listening {
-        self.cx.session.conn().last_listening()
-    }
-
-    /// Hands the working memory of the unwritten replies to the front end.
-    pub fn take_reply_memory(&mut self) -> Reserved {
-        self.cx.session.take_reply_memory()
-    }
-
-    /// True if replies wait for space in the output.
-    pub fn has_waiting_replies(&self) -> bool {
-        self.cx.session.responder().has_waiting_replies()
-    }
-
-    /// See [`Session::profile`].
-    pub fn profile(&self) -> &Profile {
-        self.cx.session.profile()
-    }
-
-    /// True if the client has authenticated, or needs no password.
-    pub fn is_authenticated(&self) -> bool {
-        self.cx.session.profile().is_authenticated
-    }
-}
-
-/// The delay after this many wrong passwords in a row.
-pub fn wrong_password_delay(wrong_passwords: u32) -> Duration {
-    let doublings = wrong_passwords.saturating_sub(1).min(10);
-    (WRONG_PASSWORD_DELAY_MIN * 2u32.pow(doublings)).min(WRONG_PASSWORD_DELAY_MAX)
 }

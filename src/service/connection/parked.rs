@@ -1,59 +1,103 @@
-//! The driver of a client that is blocked on keys, without all that only a busy client needs.
+//! A whole connection takes some kilobytes before it has allocated anything. The workers of a job
+//! queue are blocked in BLPOP nearly all the time, and there may be ten thousand of them. So a
+//! blocked connection is *parked*: it keeps only the state that outlasts its wait.
 
 use std::mem;
 use std::time::Duration;
 
 use nodesync_base::clock::Now;
+use nodesync_protocol::Protocol;
+use nodesync_protocol::connection::parked::ParkedConn;
 
-use super::popping::PopWait;
-use super::waiting::RunWait;
-use super::{InFlight, SessionDriver};
-use crate::connection::session::ParkedSession;
+use super::input::RequestReader;
+use super::runs::RunQueue;
+use super::runs::reply_sizes::ValueSize;
+use super::transaction::Transaction;
+use super::transaction::watched::Watched;
+use super::waits::Wait;
+use super::waits::popping::PopWait;
+use super::{AnswerUse, Connection, InFlight};
 
-/// A [`SessionDriver`] after [`Next::WaitWhileOpen`](super::Next::WaitWhileOpen).
-pub struct ParkedDriver {
-    session: ParkedSession,
-    popping: Box<PopWait>,
+/// A [`Connection`] after [`Next::WaitWhileOpen`](super::Next::WaitWhileOpen).
+pub struct ParkedConnection {
+    state: ParkedConn,
+    pop: Box<PopWait>,
+    answer_use: AnswerUse,
+    /// Set if later requests have arrived, or the reader has other state.
+    reader: Option<Box<RequestReader>>,
+    watched: Option<Box<Watched>>,
+    value_size: Option<ValueSize>,
+    jobs: u64,
     request_timeout: Duration,
     launched: Now,
+    is_by_hand: bool,
     has_stamped: bool,
 }
 
-impl SessionDriver {
-    /// Moves the state out of a driver that only waits in the queues of keys. What stays behind is
-    /// of no further use. `None` if the driver has other work, and then it is unchanged.
-    pub fn park(&mut self) -> Option<ParkedDriver> {
-        if !self.is_blocked_on_keys() || !self.has_no_requests() {
+impl Connection {
+    /// Moves the state out of a connection that only waits in the queues of keys. What stays behind
+    /// is of no further use. `None` if the connection has other work, and then it is unchanged.
+    pub fn park(&mut self) -> Option<ParkedConnection> {
+        let is_busy = self.transaction.is_open() || self.long.has_permit() || !self.is_at_rest();
+        if !self.is_blocked_on_keys() || is_busy || !self.state.may_park() {
             return None;
         }
-        let session = self.cx.session.park()?;
-        let RunWait::Pop(popping) = mem::take(&mut self.waiting) else {
+        self.fit_buffers();
+        let Wait::Pop(pop) = mem::take(&mut self.wait) else {
             unreachable!("only a pop is blocked on keys");
         };
-        let (request_timeout, launched) = (self.cx.request_timeout, self.cx.launched);
-        let has_stamped = self.cx.has_stamped;
-        Some(ParkedDriver { session, popping, request_timeout, launched, has_stamped })
+        // The router, the checks of indexes and the found level only spare later requests a wait.
+        let needs_reader = !self.reader.is_empty() || self.profile().protocol == Protocol::Line;
+        let watched = self.transaction.take_watched();
+        let (value_size, jobs) = self.runs.lasting_state();
+        Some(ParkedConnection {
+            state: self.state.park(),
+            pop,
+            answer_use: self.answer_use,
+            reader: needs_reader.then(|| Box::new(mem::take(&mut self.reader))),
+            // Epochs only tell the transactions in flight apart, and there are none.
+            watched: (!watched.is_empty()).then(|| Box::new(watched)),
+            value_size,
+            jobs,
+            request_timeout: self.request_timeout,
+            launched: self.launched,
+            is_by_hand: self.is_by_hand,
+            has_stamped: self.has_stamped,
+        })
     }
 
-    /// True if no request is in flight, and none is about to be sent.
-    pub(super) fn has_no_requests(&self) -> bool {
+    /// True if no request is in flight or about to be sent, and no reply is owed or unwritten. The
+    /// connection may still wait for the answer to a request to the node.
+    pub(super) fn is_at_rest(&self) -> bool {
         let resends = self.retry.is_some() || self.refused.is_some() || self.loads.is_some();
-        let is_sending = self.in_flight() != InFlight::Nothing || self.has_later_runs();
-        !resends && !is_sending && self.cx.is_between_runs()
+        let is_reading = self.read_tasks.is_some() || self.memory_place.is_waiting();
+        let is_tracking = !self.uncached.is_empty() || self.own_changes.is_some();
+        let owes_replies = self.runs.owes_replies() || !self.responder.is_idle();
+        let is_sending = self.in_flight() != InFlight::Nothing;
+        !resends && !is_reading && !is_tracking && !owes_replies && !is_sending
     }
 }
 
-impl ParkedDriver {
+impl ParkedConnection {
     /// The memory that it points to, with its entries in the queues of keys.
     pub fn own_bytes(&self) -> usize {
-        self.session.own_bytes() + self.popping.own_bytes()
+        let reader = self.reader.as_deref().map_or(0, |own| size_of_val(own) + own.own_bytes());
+        let watched = self.watched.as_deref().map_or(0, |keys| size_of_val(keys) + keys.bytes());
+        self.state.own_bytes() + reader + watched + self.pop.own_bytes()
     }
 
-    /// The driver, which waits for the same element.
-    pub fn unpark(self) -> SessionDriver {
-        let mut driver = SessionDriver::new(self.session.unpark(), self.request_timeout);
-        driver.waiting = RunWait::Pop(self.popping);
-        (driver.cx.launched, driver.cx.has_stamped) = (self.launched, self.has_stamped);
-        driver
+    /// The connection, which waits for the same element.
+    pub fn unpark(self) -> Connection {
+        let mut connection = Connection::with_state(self.state.unpark(), self.request_timeout);
+        connection.wait = Wait::Pop(self.pop);
+        connection.answer_use = self.answer_use;
+        connection.reader = self.reader.map(|reader| *reader).unwrap_or_default();
+        connection.transaction =
+            Transaction::watching(self.watched.map(|keys| *keys).unwrap_or_default());
+        connection.runs = RunQueue::resumed(self.value_size, self.jobs);
+        connection.launched = self.launched;
+        connection.is_by_hand = self.is_by_hand;
+        connection.has_stamped = self.has_stamped;
+        connection
     }
 }

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use nodesync_base::types::{Publication, Relayed};
 use nodesync_protocol::Push;
-use nodesync_service::{Listeners, Session, SessionDriver};
+use nodesync_service::{Connection, Listeners};
 
 use crate::journal::Journal;
 use crate::mutant::Mutant;
@@ -119,8 +119,11 @@ impl<'a> Talkers<'a> {
         };
         self.audience.connections += 1;
         let connection = self.audience.connections;
-        let session = Session::new(connection, server_info(self.nodes[node].id, &self.plan.limits));
-        let driver = Some(Box::new(SessionDriver::new(session, self.plan.request_timeout)));
+        let driver = Some(Box::new(Connection::new(
+            connection,
+            server_info(self.nodes[node].id, &self.plan.limits),
+            self.plan.request_timeout,
+        )));
         let talker = Talker { node, life, connection, driver, ..Talker::default() };
         self.audience.talkers[at] = talker;
         true

@@ -12,8 +12,8 @@ use nodesync_base::clock::Now;
 use nodesync_base::types::{Key, MemberChange, Rejected};
 use nodesync_protocol::{Answered, Migration, Profile, Reply, RunKeys, Unblocked};
 use nodesync_service::{
-    Administration, AwaitedEntry, ChangeSource, KeyTracking, Kind, Monitoring, Prefetching, Signal,
-    Throttling, WakeUps, Work, WorkPermit,
+    Administration, AwaitedEntry, ChangeSource, KeyTracking, Monitoring, Prefetching, RunKind,
+    Signal, Throttling, WakeUps, WorkPermit,
 };
 
 use super::sessions::RecordingView;
@@ -74,7 +74,7 @@ impl Administration for RecordingView<'_> {
         Some(Reply::error("ERR there is no other server"))
     }
 
-    fn paused_until(&self, _: &Work) -> Option<Now> {
+    fn paused_until(&self, _: impl Fn() -> bool) -> Option<Now> {
         None
     }
 
@@ -112,7 +112,7 @@ impl Monitoring for RecordingView<'_> {
         false
     }
 
-    fn count(&self, _: Kind) {}
+    fn count(&self, _: RunKind) {}
 
     fn count_answered(&self, _: &Profile, answered: &Answered, _: Option<AwaitedEntry>) {
         self.process.errors.borrow_mut().add(&answered.errors);

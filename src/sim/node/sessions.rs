@@ -16,9 +16,9 @@ use nodesync_protocol::{
 };
 use nodesync_raft::replica::Status;
 use nodesync_service::{
-    BlockedId, BlockingPops, ClientAnswer, Compacted, InFlight, LoopClient, Next, NodeCommands,
-    NodeState, Page, PopState, RedisReplicas, Request, Requester, SearchEnd, SearchJob, Session,
-    SessionDriver, StoreReads,
+    BlockedId, BlockingPops, ClientAnswer, Compacted, Connection, InFlight, LoopClient, Next,
+    NodeCommands, NodeState, Page, PopState, RedisReplicas, Request, Requester, SearchEnd,
+    SearchJob, StoreReads,
 };
 use nodesync_store::{ReaderJob, Store};
 
@@ -262,7 +262,7 @@ fn on_loop<T>(work: impl FnOnce() -> T) -> T {
 }
 
 /// Lets a session go on until it has to wait, and returns its output.
-pub fn converse(driver: &mut SessionDriver, view: &RecordingView<'_>) -> Vec<u8> {
+pub fn converse(driver: &mut Connection, view: &RecordingView<'_>) -> Vec<u8> {
     let mut output = Vec::new();
     while let Next::Flush | Next::Yield = driver.next(view) {
         output.append(&mut driver.output().take());
@@ -273,7 +273,7 @@ pub fn converse(driver: &mut SessionDriver, view: &RecordingView<'_>) -> Vec<u8>
 
 /// Lets the session of a replica go on until it has to wait, and returns its output; `None` if it
 /// closes. It gets its ReadIndex at once: the checks hold for a copy of any age.
-pub fn feed_replica(driver: &mut SessionDriver, view: &RecordingView<'_>) -> Option<Vec<u8>> {
+pub fn feed_replica(driver: &mut Connection, view: &RecordingView<'_>) -> Option<Vec<u8>> {
     let mut output = Vec::new();
     loop {
         let next = driver.next(view);
@@ -323,8 +323,7 @@ pub fn accept(
         Arc::make_mut(&mut info).limits.working_memory = Arc::clone(store.working_memory());
     }
     let info = with_notifications(info, plan.notifying_node == Some(node));
-    let session = Session::new(number as u64, info);
-    let driver = SessionDriver::new(session, timeout);
+    let driver = Connection::new(number as u64, info, timeout);
     Some(SimConnection {
         client,
         node,

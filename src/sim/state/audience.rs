@@ -8,7 +8,7 @@ use nodesync_base::clock::Now;
 use nodesync_base::rng::Rng;
 use nodesync_base::types::{Publication, Relayed};
 use nodesync_protocol::Listening;
-use nodesync_service::SessionDriver;
+use nodesync_service::Connection;
 
 /// The number of talkers. Their connections come and go.
 const TALKERS: usize = 5;
@@ -33,7 +33,7 @@ pub struct Talker {
     /// Names its connection.
     pub connection: u64,
     /// `None` while it has no connection.
-    pub driver: Option<Box<SessionDriver>>,
+    pub driver: Option<Box<Connection>>,
     /// The number of its latest message.
     pub said: u64,
     /// The latest message that it has heard on this connection from each other one.

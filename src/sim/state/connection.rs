@@ -4,7 +4,7 @@ use std::fmt;
 
 use nodesync_base::clock::Now;
 use nodesync_base::types::Key;
-use nodesync_service::{RequestTag, SessionDriver};
+use nodesync_service::{Connection, RequestTag};
 
 /// The event without which a connection does not go on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -26,7 +26,7 @@ pub struct SimConnection {
     /// The loop that serves it, by its place in the process.
     pub client_loop: usize,
     /// `None` once the connection is closed.
-    pub driver: Option<Box<SessionDriver>>,
+    pub driver: Option<Box<Connection>>,
     pub waits_for: WaitsFor,
     /// Bytes that the session has not taken yet.
     pub inbox: Vec<u8>,

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use nodesync_base::rng::Rng;
 use nodesync_base::types::Index;
-use nodesync_service::SessionDriver;
+use nodesync_service::Connection;
 use nodesync_store::Change;
 
 use crate::journal::Checked;
@@ -44,7 +44,7 @@ struct FeedReader {
     node: usize,
     life: u64,
     /// `None` while it has no connection.
-    driver: Option<Box<SessionDriver>>,
+    driver: Option<Box<Connection>>,
     /// The index to go on from, and the node that has returned it. `None`: begin at the present
     /// one.
     position: Option<(Index, usize)>,
@@ -82,8 +82,8 @@ impl FeedReaders {
     pub fn turn(
         &mut self,
         nodes: &[SimNode],
-        open: impl FnOnce(u64, &SimNode) -> SessionDriver,
-        serve: impl FnOnce(&SimNode, &mut SessionDriver) -> Option<Vec<u8>>,
+        open: impl FnOnce(u64, &SimNode) -> Connection,
+        serve: impl FnOnce(&SimNode, &mut Connection) -> Option<Vec<u8>>,
     ) -> Option<FeedAnswer> {
         let at = self.rng.below(self.readers.len() as u64) as usize;
         let leaves = self.rng.chance(1, 20);

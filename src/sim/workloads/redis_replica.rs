@@ -12,7 +12,7 @@ use nodesync_base::rng::Rng;
 use nodesync_base::types::{Database, Index};
 use nodesync_commands::Delta;
 use nodesync_protocol::psync::{Command, CommandStream, Position};
-use nodesync_service::SessionDriver;
+use nodesync_service::Connection;
 use nodesync_store::Change;
 
 use crate::journal::Checked;
@@ -34,12 +34,12 @@ pub struct RedisReplica {
     index: Index,
     /// The code of each library of functions, by its name.
     libraries: BTreeMap<Vec<u8>, Vec<u8>>,
-    connection: Option<Connection>,
+    connection: Option<ReplicaLink>,
 }
 
-struct Connection {
+struct ReplicaLink {
     life: u64,
-    driver: Box<SessionDriver>,
+    driver: Box<Connection>,
     /// The bytes that the node has sent, and the replica has not received yet.
     in_transit: Vec<u8>,
     /// `None` until PSYNC has its reply.
@@ -66,11 +66,11 @@ impl RedisReplica {
         nodes: &[SimNode],
         history: &ChangeHistory,
         coverage: &mut Coverage,
-        open: impl FnOnce(&SimNode) -> SessionDriver,
-        serve: impl FnOnce(&SimNode, &mut SessionDriver) -> Option<Vec<u8>>,
+        open: impl FnOnce(&SimNode) -> Connection,
+        serve: impl FnOnce(&SimNode, &mut Connection) -> Option<Vec<u8>>,
     ) -> Checked {
         let node = &nodes[self.node];
-        let is_up = |it: &Connection| node.life() == Some(it.life);
+        let is_up = |it: &ReplicaLink| node.life() == Some(it.life);
         let connection = self.connection.take().filter(is_up).filter(|_| !self.rng.chance(1, 15));
         let (Some(mut connection), Some(process)) = (connection, &node.process) else {
             self.connect(nodes, open);
@@ -95,7 +95,7 @@ impl RedisReplica {
         Ok(())
     }
 
-    fn connect(&mut self, nodes: &[SimNode], open: impl FnOnce(&SimNode) -> SessionDriver) {
+    fn connect(&mut self, nodes: &[SimNode], open: impl FnOnce(&SimNode) -> Connection) {
         if nodes[self.node].life().is_none() || self.rng.chance(1, 5) {
             self.node = self.rng.below(nodes.len() as u64) as usize;
         }
@@ -109,7 +109,7 @@ impl RedisReplica {
             }
             None => send(&mut driver, "PSYNC ? -1"),
         }
-        self.connection = Some(Connection { life, driver, in_transit: Vec::new(), stream: None });
+        self.connection = Some(ReplicaLink { life, driver, in_transit: Vec::new(), stream: None });
     }
 
     /// Takes the replies of the handshake, which the node has just sent. `None` after a refusal.
@@ -142,8 +142,8 @@ impl RedisReplica {
     }
 
     /// Receives some of the bytes in transit, applies whole transactions, and acknowledges them.
-    fn receive(&mut self, connection: &mut Connection, history: &ChangeHistory) -> Checked {
-        let Connection { driver, in_transit, stream: Some(stream), .. } = connection else {
+    fn receive(&mut self, connection: &mut ReplicaLink, history: &ChangeHistory) -> Checked {
+        let ReplicaLink { driver, in_transit, stream: Some(stream), .. } = connection else {
             return Ok(());
         };
         let len_max = [0, 30, 500, usize::MAX][self.rng.below(4) as usize];
@@ -240,7 +240,7 @@ fn libraries_of(process: &Process) -> BTreeMap<Vec<u8>, Vec<u8>> {
     libraries.iter().map(|it| (it.name.clone().into_bytes(), it.code.to_vec())).collect()
 }
 
-fn send(driver: &mut SessionDriver, line: &str) {
+fn send(driver: &mut Connection, line: &str) {
     let bytes = encoded(line);
     driver.space()[..bytes.len()].copy_from_slice(&bytes);
     driver.filled(bytes.len());

@@ -5,7 +5,7 @@ use std::time::Duration;
 use nodesync_base::clock::Now;
 use nodesync_base::rng::Rng;
 use nodesync_base::types::UnixTime;
-use nodesync_service::{SWEEP_TIMEOUT, Session, SessionDriver};
+use nodesync_service::{Connection, SWEEP_TIMEOUT};
 
 use super::World;
 use crate::clients::Talkers;
@@ -81,10 +81,13 @@ impl World {
         self.env.scheduler.after(self.workloads.feed_readers.draw_pause(), SimEvent::ReadFeed);
         let now = self.env.scheduler.now();
         let open = |id, node: &SimNode| {
-            let session = Session::new(id, server_info(node.id, &self.env.plan.limits));
-            SessionDriver::new(session, self.env.plan.request_timeout)
+            Connection::new(
+                id,
+                server_info(node.id, &self.env.plan.limits),
+                self.env.plan.request_timeout,
+            )
         };
-        let serve = |node: &SimNode, driver: &mut SessionDriver| {
+        let serve = |node: &SimNode, driver: &mut Connection| {
             let process = node.process.as_ref()?;
             let clocks = node.clocks(now);
             Some(converse(driver, &RecordingView::new(clocks, process, &process.writer.store())))
@@ -97,12 +100,9 @@ impl World {
         let Deployment { nodes, oracle, .. } = &self.group;
         let Environment { plan, coverage, journal, .. } = &mut self.env;
         let open = |node: &SimNode| {
-            SessionDriver::new(
-                Session::new(0, server_info(node.id, &plan.limits)),
-                plan.request_timeout,
-            )
+            Connection::new(0, server_info(node.id, &plan.limits), plan.request_timeout)
         };
-        let serve = |node: &SimNode, driver: &mut SessionDriver| {
+        let serve = |node: &SimNode, driver: &mut Connection| {
             let process = node.process.as_ref()?;
             let store = process.writer.store();
             let (Now(monotonic), wall) = node.clocks(now);

@@ -9,7 +9,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Instant;
 
-use nodesync_service::{Answer, Inbox, Next, ReplyTo, RequestHandle, SessionDriver, Ticket};
+use nodesync_service::{Answer, Connection, Inbox, Next, ReplyTo, RequestHandle, Ticket};
 
 use crate::clients::registry::ConnectedClient;
 use crate::frontend::connection::leave;
@@ -21,7 +21,7 @@ use crate::state::shared::Shared;
 pub struct InboxClient {
     shared: Arc<Shared>,
     client: Arc<ConnectedClient>,
-    driver: SessionDriver,
+    driver: Connection,
     ticket: Ticket,
     /// The current request, which waits for its answer.
     open: Option<RequestHandle>,

@@ -132,7 +132,9 @@ impl ServingLoop<'_> {
             Some((client, driver)) => {
                 client.set_place(self.mailbox, key);
                 match &conn.stranger {
-                    Some(stranger) if !driver.is_authenticated() => stranger.set_is_client(true),
+                    Some(stranger) if !driver.profile().is_authenticated => {
+                        stranger.set_is_client(true)
+                    }
                     _ => conn.stranger = None,
                 }
                 let clients = &self.shared.clients;

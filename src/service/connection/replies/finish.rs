@@ -1,0 +1,143 @@
+//! The end of a session's work: the outcomes of the store and the answers of the node become
+//! replies.
+
+use nodesync_base::types::{Failure, NodeId, Outcome, Rejected, Unserved};
+use nodesync_commands::table::Reply;
+use nodesync_protocol::admission::check_rights;
+use nodesync_protocol::command::BlockingPop;
+use nodesync_protocol::connection::state::ConnState;
+
+use super::WriteResults;
+use crate::connection::runs::RunQueue;
+use crate::connection::runs::run::Run;
+use crate::connection::{AnswerUse, Connection};
+
+impl Connection {
+    /// Ends a run of eventual writes. `result` says for each write whether it has
+    /// deleted a key that existed. If the writes were not stamped, the reason becomes the reply to
+    /// each command. `stamper` is the node that stamped them, if known.
+    pub(crate) fn finish_stamp(
+        &mut self,
+        result: Result<Vec<bool>, Unserved>,
+        stamper: Option<NodeId>,
+    ) {
+        // Writes without a stamper have taken a commit in another group.
+        if stamper.is_none() {
+            self.router.note_forwarded_stamp(!self.reader.is_empty(), &self.state);
+        }
+        let outcomes = result.map(|existed| self.runs.current().stamped_outcomes(&existed));
+        self.finish_write(outcomes, stamper);
+    }
+
+    /// Ends a write that [has pending states](Run::has_pending_states) with the outcomes of its
+    /// first commands. The others are not done, and become the rest of the run.
+    pub(crate) fn finish_prefix(&mut self, outcomes: Vec<Outcome>, by: Option<NodeId>) {
+        let end = self.runs.current().answered() + outcomes.len();
+        let outcomes = outcomes.into_iter();
+        let replies = Default::default();
+        self.take_results(WriteResults { end, outcomes, replies, by });
+    }
+
+    /// Ends a request to the node with its answer.
+    pub(crate) fn finish_ask(&mut self, answer: Reply) {
+        self.become_idle();
+        match self.answer_use {
+            AnswerUse::Reply(shape) => self.responder.take_answer(shape, answer, &mut self.state),
+            AnswerUse::LevelCheck => self.has_found_level = Some(answer == Reply::OK),
+            AnswerUse::IndexCheck => self.index_checks.take_answer(answer),
+            AnswerUse::QueryCheck => {
+                if let Some(reads) = self.transaction.late_reads() {
+                    reads.take_answer(answer);
+                }
+            }
+        }
+    }
+
+    /// Finishes a [`NodeRequest::Pop`](nodesync_protocol::NodeRequest::Pop) with NOPERM if the user
+    /// may no longer call its command. Returns true then.
+    pub(crate) fn refuse_unpermitted(&mut self, pop: &BlockingPop) -> bool {
+        self.state.follow_users();
+        let checked = pop.call().map(|(spec, args)| check_rights(&self.state, spec, args));
+        let Some(Err(refused)) = checked else { return false };
+        self.finish_ask(refused.reply(&self.state, true));
+        true
+    }
+
+    /// Finishes a [`NodeRequest::Pop`](nodesync_protocol::NodeRequest::Pop).
+    pub(crate) fn finish_pop(&mut self, popped: Result<Outcome, Unserved>) {
+        let AnswerUse::Reply(shape) = self.answer_use else { unreachable!("a pop is no check") };
+        let reply = popped.map(|outcome| self.limits().reply(shape, outcome));
+        self.finish_ask(reply.unwrap_or_else(Reply::Unserved));
+    }
+
+    /// Ends a run with one outcome for each command. If the run was not served, the reason becomes
+    /// the reply to each command. `by` is the leader or the stamping node, if known.
+    pub(crate) fn finish_write(
+        &mut self,
+        result: Result<Vec<Outcome>, Unserved>,
+        by: Option<NodeId>,
+    ) {
+        let mut outcomes = match result {
+            Ok(outcomes) => outcomes,
+            Err(unserved) => {
+                refuse(&mut self.runs, unserved, &self.state);
+                return self.take_results(WriteResults::default());
+            }
+        };
+        let mut end = self.runs.current().end();
+        if self.runs.current().is_forwarded() {
+            end = self.runs.current_mut().spare(&mut outcomes, &mut Vec::new());
+        } else if self.runs.current().has_piggybacked()
+            && let Some(&Outcome::Failed(Failure::Unserved(why))) = outcomes.last()
+            && (self.runs.launched_ahead() == 0 || why == Rejected::NoQuorum.into())
+        {
+            // A retry reports a lost majority in the outcomes. Piggybacked commands are served.
+            let refused = Outcome::Failed(Failure::Unserved(why));
+            while outcomes.pop_if(|outcome| *outcome == refused).is_some() {
+                end -= 1;
+            }
+            refuse(&mut self.runs, why, &self.state);
+        }
+        let outcomes = outcomes.into_iter();
+        let replies = Default::default();
+        self.take_results(WriteResults { end, outcomes, replies, by });
+    }
+
+    /// Ends the work with the results of its writes.
+    pub(crate) fn take_results(&mut self, results: WriteResults) {
+        self.long.release();
+        self.become_idle();
+        self.responder.write_replies(
+            results,
+            &mut self.runs,
+            &mut self.transaction,
+            &mut self.state,
+        );
+    }
+
+    /// Ends work that is not done, and answers its commands with this error.
+    pub(crate) fn refuse_with(&mut self, reply: Reply) {
+        self.runs.current_mut().refuse(reply, 0);
+        self.take_results(WriteResults::default());
+    }
+}
+
+/// Lets the reason why the work was not served answer its commands.
+#[cold]
+fn refuse(runs: &mut RunQueue, unserved: Unserved, conn: &ConnState) {
+    let awaited = match unserved {
+        Unserved::Rejected(Rejected::Joining | Rejected::Loading) => {
+            conn.server_info.awaited.text()
+        }
+        _ => None,
+    };
+    // A write that may be done must not be done again, nor be seen by a read before it.
+    let is_sent_write = |run: &Run| run.phase.is_early() && run.writes_end() > 0;
+    let spares_from = match unserved {
+        Unserved::Rejected(_) => 0,
+        Unserved::Unknown(_) if runs.others().any(is_sent_write) => usize::MAX,
+        Unserved::Unknown(_) => runs.current().writes_end(),
+    };
+    runs.current_mut()
+        .refuse(awaited.map_or(Reply::Unserved(unserved), Reply::Loading), spares_from);
+}

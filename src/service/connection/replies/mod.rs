@@ -1,0 +1,381 @@
+//! The replies of a connection: their order, their statistics, and what holds them up.
+
+mod audit;
+mod finish;
+mod pushes;
+mod reads;
+mod remote;
+mod results;
+pub mod writer;
+
+use nodesync_base::types::{NodeId, Outcome, Rejected, Reserved, Unserved, Value};
+use nodesync_commands::table::{Args, Reply, ReplyShape};
+use nodesync_protocol::command::{CommandSpec, NodeRequest, Response};
+use nodesync_protocol::connection::state::ConnState;
+use nodesync_protocol::framing::Protocol;
+use nodesync_protocol::framing::output::Output;
+use nodesync_protocol::framing::parts::ColdReply;
+use nodesync_protocol::framing::push::Push;
+use nodesync_protocol::framing::resp::unserved_text;
+
+use self::audit::AuditedRequest;
+use self::writer::ReplyWriter;
+use crate::connection::statistics::large_calls::note_reply_part;
+use crate::connection::transaction::Transaction;
+use crate::connection::transaction::exec_reply::ExecReply;
+
+/// Writes the replies of a connection, in the order of its requests.
+///
+/// Two things hold up the next reply: a full output, and a question to the node. The responder then
+/// keeps the results that it has got, and continues with them later.
+///
+/// Invariant: while a reply waits for the answer to a question, no later reply is written. So there
+/// is at most one question.
+pub struct Responder {
+    writer: ReplyWriter,
+    audited: AuditedRequest,
+    /// The results of writes whose replies wait for space in the output, or for `question`.
+    unreplied: Option<WriteResults>,
+    /// The question whose answer the next reply needs, until the driver takes it.
+    question: Option<(NodeRequest, ReplyShape)>,
+    /// The transaction that has asked the latest question, until the answer comes.
+    asking: Option<Box<ExecReply>>,
+    /// True if the output must be sent once no reply waits, before the next request is taken.
+    owes_flush: bool,
+}
+
+/// The outcomes of writes.
+#[derive(Default)]
+pub(crate) struct WriteResults {
+    /// The position in the run after the last command that they answer.
+    pub end: usize,
+    pub outcomes: std::vec::IntoIter<Outcome>,
+    /// Scripts have replies instead.
+    pub replies: std::vec::IntoIter<Reply>,
+    /// The leader, or for eventual writes the node that has stamped them.
+    pub by: Option<NodeId>,
+}
+
+/// The output, and the memory of the waiting replies.
+impl Responder {
+    /// A responder whose output is full at `bytes_max`.
+    pub(crate) fn new(bytes_max: usize) -> Responder {
+        Responder {
+            writer: ReplyWriter::new(bytes_max),
+            audited: AuditedRequest::default(),
+            unreplied: None,
+            question: None,
+            asking: None,
+            owes_flush: false,
+        }
+    }
+
+    /// The state of the output.
+    #[inline]
+    pub(crate) fn writer(&self) -> &ReplyWriter {
+        &self.writer
+    }
+
+    /// The bytes for the client.
+    #[inline]
+    pub(crate) fn output(&mut self) -> &mut Output {
+        self.writer.output()
+    }
+
+    /// The number of output bytes since the last write, or since
+    /// [`Connection::buffer_unread`](super::Connection::buffer_unread).
+    #[inline]
+    pub fn new_output(&self) -> usize {
+        self.writer.new_len()
+    }
+
+    /// Exempts the present output from its limit. Returns its length.
+    pub(crate) fn keep_unread(&mut self) -> usize {
+        self.writer.keep_unread()
+    }
+
+    /// True if replies wait for space in the output.
+    #[inline]
+    pub fn has_waiting_replies(&self) -> bool {
+        self.writer.is_within_reply() || self.unreplied.is_some()
+    }
+
+    /// True if it holds no output, no result and no question.
+    pub(crate) fn is_idle(&self) -> bool {
+        let is_asking = self.question.is_some() || self.asking.is_some();
+        let has_output = self.writer.new_len() > 0 || self.writer.has_unread();
+        !is_asking && !has_output && !self.has_waiting_replies() && self.audited.is_empty()
+    }
+
+    /// Keeps the working memory of the latest reply until that is written.
+    pub fn hold(&mut self, reserved: Reserved) {
+        self.writer.hold(reserved);
+    }
+
+    /// Takes that memory. The next command may need it too, so a flush must precede that command.
+    pub(crate) fn take_memory(&mut self, conn: &mut ConnState) -> Reserved {
+        let reserved = self.writer.take_reserved();
+        self.note_part(0, conn);
+        self.owes_flush = self.has_waiting_replies();
+        reserved
+    }
+
+    /// Its memory, without the values that it shares with the store.
+    #[inline]
+    pub(crate) fn own_bytes(&self) -> usize {
+        let outcomes = self.unreplied.as_ref().map_or(&[][..], |held| held.outcomes.as_slice());
+        self.writer.own_bytes() + size_of_val(outcomes)
+    }
+
+    /// Increases whenever the replies begin to share values with the store. While it stays the
+    /// same, the shared values can only become fewer, so the node need not visit them again.
+    #[inline]
+    pub fn held_revision(&self) -> u64 {
+        self.writer.held_revision()
+    }
+
+    /// Calls a function for each of those values. The store may have replaced them since.
+    pub fn for_each_held(&self, mut visit: impl FnMut(&Value)) {
+        self.writer.for_each_share(&mut visit);
+        let Some(WriteResults { outcomes, replies, .. }) = &self.unreplied else { return };
+        outcomes.as_slice().iter().for_each(|outcome| outcome.for_each_value(&mut visit));
+        replies.as_slice().iter().for_each(|reply| reply.for_each_share(&mut visit));
+    }
+}
+
+/// Single replies, and the questions that they need.
+impl Responder {
+    /// Keeps the audit events of a request until its reply. False if it must wait for the replies
+    /// that the session owes.
+    pub(crate) fn audit(
+        &mut self,
+        spec: &CommandSpec,
+        args: Args<'_>,
+        owes_replies: bool,
+        transaction: &mut Transaction,
+        conn: &ConnState,
+    ) -> bool {
+        self.audited.begin(conn, transaction, spec, args, owes_replies)
+    }
+
+    /// Writes the reply to the next call, and counts it.
+    pub(crate) fn put(&mut self, shape: ReplyShape, mut reply: Reply, conn: &mut ConnState) {
+        let error = match reply {
+            // The most frequent replies need no look. An audited request gets one of these only for
+            // a question or a transaction, and those callers have finished it.
+            Reply::Bulk(_) | Reply::Array(_) | Reply::Null => None,
+            Reply::Integer(_) => {
+                self.audited.finish(&reply);
+                None
+            }
+            _ => {
+                self.audited.finish(&reply);
+                if matches!(reply, Reply::Unserved(Unserved::Rejected(Rejected::Busy))) {
+                    reply = busy(conn);
+                }
+                reply.error_code()
+            }
+        };
+        conn.calls.answer(error);
+        let len = self.write_reply(shape, reply, conn);
+        conn.calls.note_reply(len);
+    }
+
+    /// Appends a reply to the output, unless CLIENT REPLY forbids it. Returns the appended length.
+    #[inline(always)]
+    fn write_reply(&mut self, shape: ReplyShape, reply: Reply, conn: &mut ConnState) -> usize {
+        // The replies to SUBSCRIBE count as messages, and CLIENT REPLY does not affect messages.
+        let is_message = matches!(reply, Reply::Several(_));
+        if !conn.wants_reply() && !is_message {
+            return 0;
+        }
+        self.writer.begin_reply(conn.profile.protocol, shape, reply)
+    }
+
+    /// Writes a reply of any type to a call that may be audited.
+    #[inline]
+    pub(crate) fn put_audited(&mut self, shape: ReplyShape, reply: Reply, conn: &mut ConnState) {
+        self.audited.finish(&reply);
+        self.put(shape, reply, conn);
+    }
+
+    /// Writes a reply, or keeps the question whose answer it needs.
+    fn respond(&mut self, response: Response, conn: &mut ConnState) {
+        debug_assert!(self.question.is_none(), "an earlier reply waits for its answer");
+        match response {
+            Response::Now(reply, shape) => self.put_audited(shape, reply, conn),
+            Response::Ask(question, shape) => self.question = Some((question, shape)),
+        }
+    }
+
+    /// True unless the next reply waits for space in the output, or for an answer of the node.
+    #[inline]
+    fn may_reply(&self) -> bool {
+        !self.writer.is_full() && self.question.is_none()
+    }
+
+    /// True if the next reply needs a question that the driver has not got yet.
+    #[inline]
+    pub(crate) fn has_question(&self) -> bool {
+        self.question.is_some()
+    }
+
+    /// Takes that question, with the shape of its reply.
+    pub(crate) fn take_question(&mut self) -> Option<(NodeRequest, ReplyShape)> {
+        self.question.take()
+    }
+
+    /// True while the reply to an EXEC waits for an answer.
+    pub(crate) fn is_within_exec(&self) -> bool {
+        self.asking.is_some()
+    }
+
+    /// Lets the reply to this EXEC take the next answer.
+    pub(crate) fn await_answer(&mut self, reply: Box<ExecReply>) {
+        debug_assert!(self.asking.is_none(), "another transaction waits for its answer");
+        self.asking = Some(reply);
+    }
+
+    /// Takes the node's answer to the latest question. Outside of a transaction it is the reply.
+    pub(crate) fn take_answer(&mut self, shape: ReplyShape, answer: Reply, conn: &mut ConnState) {
+        let Some(mut reply) = self.asking.take() else {
+            return self.put_audited(shape, answer, conn);
+        };
+        reply.answer(answer);
+        let response = reply.resume(conn);
+        self.continue_exec(*reply, response, conn);
+    }
+
+    /// Writes the reply to EXEC, or keeps a question that must be answered first.
+    fn reply_to_exec(&mut self, mut reply: ExecReply, outcome: Outcome, conn: &mut ConnState) {
+        let response = reply.finish(outcome, conn);
+        self.continue_exec(reply, response, conn);
+    }
+
+    /// Takes the next step of the reply to EXEC.
+    fn continue_exec(&mut self, reply: ExecReply, response: Response, conn: &mut ConnState) {
+        if matches!(response, Response::Ask(..)) {
+            self.await_answer(Box::new(reply));
+        } else if reply.is_barrier()
+            && let Some(exec) = conn.calls.run.shown.last_mut()
+        {
+            // MONITOR shows EXEC in the database that the transaction has selected.
+            exec.database = conn.profile.database;
+        }
+        self.respond(response, conn);
+    }
+}
+
+/// Bytes that are no reply, and the windows of replies that others write.
+impl Responder {
+    /// Writes bytes that are no reply, during a request to the node.
+    pub fn put_raw(&mut self, bytes: &[u8]) {
+        self.writer.output().extend_from_slice(bytes);
+    }
+
+    /// True unless a message would interrupt a reply, or take the space that replies wait for.
+    pub(crate) fn takes_pushes(&self) -> bool {
+        let are_replies_waiting = self.unreplied.is_some() && self.writer.is_full();
+        !self.writer.is_within_reply() && !are_replies_waiting
+    }
+
+    /// Writes a message now.
+    pub(crate) fn put_push(&mut self, push: &Push, conn: &ConnState) {
+        if !push.is_invalidation() || conn.hears_of_changes() {
+            self.writer.put_push(push.encoded(conn.profile.protocol));
+        }
+    }
+
+    /// Lets a flush follow the replies that wait, if there are any.
+    pub(crate) fn flush_after_waiting_replies(&mut self) {
+        self.owes_flush |= self.has_waiting_replies();
+    }
+
+    /// Writes the next window of a remote reply. `None` ends the reply.
+    pub(crate) fn put_remote_window(&mut self, window: Option<&[u8]>, conn: &mut ConnState) {
+        self.writer.put_remote_window(window);
+        self.note_part(window.map_or(0, <[u8]>::len), conn);
+    }
+
+    /// Lends out the cold reply whose next window is due.
+    pub(crate) fn take_cold(&mut self) -> Option<Box<ColdReply>> {
+        self.writer.take_cold()
+    }
+
+    /// Takes that reply back, and writes its window.
+    pub(crate) fn return_cold(&mut self, mut reply: Box<ColdReply>, conn: &mut ConnState) {
+        reply.take_errors().into_iter().for_each(|code| conn.calls.count_error(code));
+        let added = self.writer.return_cold(reply);
+        self.note_part(added, conn);
+    }
+
+    /// Counts a further part of the latest reply.
+    fn note_part(&self, added: usize, conn: &mut ConnState) {
+        note_reply_part(conn, added, self.writer.is_within_reply());
+    }
+}
+
+/// The reply for [`Rejected::Busy`]. That reason travels between released nodes, so it cannot carry
+/// the holder of the working memory. The client's node adds the one of its own pool.
+#[cold]
+fn busy(conn: &ConnState) -> Reply {
+    let busy = Rejected::Busy.into();
+    // The line protocol has its own words.
+    if conn.profile.protocol == Protocol::Line {
+        return Reply::Unserved(busy);
+    }
+    Reply::error(conn.server_info.limits.working_memory.name_holder(&unserved_text(&busy)))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use nodesync_base::types::Consumer;
+
+    use super::*;
+    use crate::connection::runs::RunQueue;
+    use crate::connection::runs::deferred::{Action, Deferred};
+    use nodesync_protocol::ServerInfo;
+
+    #[test]
+    fn a_busy_node_names_the_holder_of_its_working_memory() {
+        const BUSY: &str = "-TRYAGAIN too many requests in flight: the command was not done";
+        let conn = &mut ConnState::new(1, Arc::new(ServerInfo::new(NodeId(1), "1")));
+        conn.set_protocol(Protocol::Resp2);
+        let memory = Arc::clone(&conn.server_info.limits.working_memory);
+        memory.set_max(8 << 20);
+        let mut responder = Responder::new(1_000);
+        let mut refuse = || {
+            responder.put(ReplyShape::Plain, Reply::Unserved(Rejected::Busy.into()), conn);
+            String::from_utf8(responder.output().take()).unwrap()
+        };
+        let _negligible = memory.force(Consumer::Query, 256 << 10);
+        assert_eq!(refuse(), format!("{BUSY}\r\n"));
+        let _held = memory.force(Consumer::Script, 4 << 20);
+        assert_eq!(refuse(), format!("{BUSY} (most reserved memory is held by scripts)\r\n"));
+    }
+
+    #[test]
+    fn a_question_holds_up_the_later_replies() {
+        let conn = &mut ConnState::new(1, Arc::new(ServerInfo::new(NodeId(1), "1")));
+        conn.set_protocol(Protocol::Resp2);
+        conn.former_trackings = 1;
+        let mut runs = RunQueue::default();
+        let one = Action::Reply(Reply::Integer(1));
+        let three = Action::Reply(Reply::Integer(3));
+        for action in [one, Action::EndFormerTracking, three] {
+            runs.current_mut().defer(Deferred { action, is_refused: false });
+        }
+        let transaction = &mut Transaction::default();
+        let mut responder = Responder::new(100);
+        responder.write_replies(WriteResults::default(), &mut runs, transaction, conn);
+        assert_eq!(responder.output().take(), b":1\r\n");
+
+        let (_, shape) = responder.take_question().unwrap();
+        responder.take_answer(shape, Reply::Integer(2), conn);
+        responder.resume(&mut runs, transaction, conn);
+        assert_eq!(responder.output().take(), b":2\r\n:3\r\n");
+        assert!(!responder.has_waiting_replies() && !runs.owes_replies());
+    }
+}

@@ -1,0 +1,183 @@
+//! The order of pushes among the replies of a connection.
+//!
+//! As in Redis, an invalidation stands at the position of its change: after the reply to the
+//! connection's own write, and before the replies to all later commands. But it reaches the session
+//! before the answer that tells this position. So it first waits after the runs in flight, and each
+//! answer moves the invalidations of its own and of earlier entries to their places.
+//!
+//! A change also ends the tracking of its key. If a later reply in flight may hold that key, the
+//! invalidation is therefore repeated after that reply.
+
+use std::collections::BTreeMap;
+use std::mem;
+use std::ops::Range;
+
+use nodesync_base::types::{Database, Index, Key};
+use nodesync_commands::Command;
+use nodesync_commands::table::ReplyShape;
+use nodesync_protocol::Listening;
+use nodesync_protocol::connection::state::ConnState;
+use nodesync_protocol::framing::push::Push;
+
+use crate::connection::Connection;
+use crate::connection::runs::RunQueue;
+use crate::connection::runs::deferred::{Action, Deferred};
+use crate::connection::runs::run::Run;
+
+/// The first command of a run that may change each key. Each position is the one after its command.
+#[derive(Default)]
+struct FirstWrites {
+    by_key: BTreeMap<Key, usize>,
+    /// The first write of any kind.
+    any: Option<usize>,
+    /// The first script, which may write keys that it does not name.
+    script: Option<usize>,
+}
+
+impl FirstWrites {
+    fn of(run: &Run) -> FirstWrites {
+        let mut writes = FirstWrites::default();
+        let mut commands = Command::decode_all(run.unanswered()).flatten();
+        for (shape, position) in run.unanswered_shapes().iter().zip(run.answered() + 1..) {
+            if *shape == ReplyShape::Script || run.scripts.watched.is_some() {
+                writes.any.get_or_insert(position);
+                writes.script = Some(position);
+                break;
+            }
+            if let Some(command) = commands.next().filter(Command::is_write) {
+                writes.any.get_or_insert(position);
+                command.for_each_key(&mut |stored| {
+                    let (_, key) = Database::split(stored);
+                    writes.by_key.entry(key.into()).or_insert(position);
+                });
+            }
+        }
+        writes
+    }
+
+    /// The position of an invalidation. `None` if no command of the run can have caused it.
+    fn position_of(&self, push: &Push) -> Option<usize> {
+        // After a flush, one invalidation stands for all writes of the entry.
+        let Some(keys) = push.invalidated_keys() else { return self.any };
+        keys.filter_map(|key| self.by_key.get(key).copied()).min().or(self.script)
+    }
+}
+
+/// The last run in flight that may have caused an invalidation, or may return the old value.
+fn last_run_before(push: &Push, runs: &RunQueue, conn: &ConnState) -> Option<usize> {
+    if !push.is_invalidation() {
+        return None;
+    }
+    let may_be_own = push.entry.is_some() && conn.caching.tracking.is_some();
+    (0..=runs.launched_ahead()).rev().find(|at| {
+        let run = runs.at(*at);
+        let is_writing = !run.phase.is_open() && run.writes_end() > 0;
+        may_be_own && is_writing || may_be_cached(run, conn)
+    })
+}
+
+/// True for a launched run whose replies the client may cache.
+fn may_be_cached(run: &Run, conn: &ConnState) -> bool {
+    let caches_all =
+        conn.profile.broadcasts || conn.ending_tracking.is_some() || conn.former_trackings > 0;
+    !run.phase.is_open() && (caches_all || run.scripts.tracks_keys || !run.keys.read.is_empty())
+}
+
+impl Connection {
+    /// Sends a message to the client. False if it has to wait: then try again once more replies are
+    /// written.
+    pub fn push(&mut self, push: &Push) -> bool {
+        if !self.responder.takes_pushes() {
+            return false;
+        }
+        // Later runs see the change, so the message also leaves a connection that is never idle.
+        if let Some(at) = last_run_before(push, &self.runs, &self.state) {
+            if self.runs.at(at).own_bytes() < self.limits().push_bytes_max {
+                self.runs.at_mut(at).defer(Deferred::push(push));
+                return true;
+            }
+            // Without memory it may precede the reply to its write, but never the old value.
+            if self.runs.iter().any(|run| may_be_cached(run, &self.state)) {
+                return false;
+            }
+        }
+        self.responder.put_push(push, &self.state);
+        true
+    }
+
+    /// True if further requests wait, and a message may precede their replies.
+    #[cold]
+    pub(crate) fn is_before_requests(&self) -> bool {
+        // A transaction that has subscribed confirms that before the first message.
+        let is_asking = self.responder.has_question() || self.responder.is_within_exec();
+        !is_asking && !self.state.closing && (self.input_len() > 0 || self.runs.owes_replies())
+    }
+
+    /// Like [`Connection::push`]. If the message waits for a long reply, further requests wait too.
+    pub(crate) fn push_before_requests(&mut self, push: &Push) -> bool {
+        let is_taken = self.push(push);
+        if !is_taken {
+            self.responder.flush_after_waiting_replies();
+        }
+        is_taken
+    }
+
+    /// True if the oldest run has one command, and the session has taken no request after it.
+    pub(crate) fn owes_one_reply(&self) -> bool {
+        self.run().command_count() <= 1
+            && !self.runs.has_others()
+            && self
+                .runs
+                .current()
+                .deferred
+                .iter()
+                .all(|(_, it)| matches!(it.action, Action::Push(_)))
+    }
+
+    /// Moves the deferred invalidations to their places, before the oldest run takes its answer.
+    /// The entries in `own` may hold writes of that run. Earlier ones precede all its replies, and
+    /// later ones stay deferred. `reads_anew`: the run has yet to track and read its keys.
+    pub(crate) fn place_invalidations(&mut self, own: Range<Index>, reads_anew: bool) {
+        if self.responder.writer().is_within_reply() {
+            return;
+        }
+        let is_oldest_cached = !reads_anew && may_be_cached(self.runs.current(), &self.state);
+        let mut is_later_cached = false;
+        let mut writes = None;
+        let mut placed = Vec::new();
+        for at in 0..=self.runs.launched_ahead() {
+            is_later_cached |= at > 0 && may_be_cached(self.runs.at(at), &self.state);
+            let mut deferred = mem::take(&mut self.runs.at_mut(at).deferred);
+            deferred.retain_mut(|(_, it)| {
+                let Action::Push(push) = &mut it.action else { return true };
+                // Without its entry, neither this invalidation nor its copy moves again.
+                let Some(entry) = push.entry.take_if(|entry| *entry < own.end) else { return true };
+                let position = if own.contains(&entry) {
+                    writes
+                        .get_or_insert_with(|| FirstWrites::of(self.runs.current()))
+                        .position_of(push)
+                } else {
+                    None
+                };
+                match position {
+                    Some(position) => placed.push((position, Deferred::push(push))),
+                    None => self.responder.put_push(push, &self.state),
+                }
+                // The original stays as the repetition after the replies that may be cached.
+                is_later_cached || is_oldest_cached && position != Some(self.runs.current().len())
+            });
+            self.runs.at_mut(at).deferred = deferred;
+        }
+        if !placed.is_empty() {
+            // The sort is stable, so an invalidation precedes the PING that follows its write.
+            placed.extend(mem::take(&mut self.runs.current_mut().deferred));
+            placed.sort_by_key(|(position, _)| *position);
+            self.runs.current_mut().deferred = placed.into();
+        }
+    }
+
+    /// The change of the node's tables that ends all subscriptions, because the client leaves.
+    pub fn last_listening(&self) -> Listening {
+        self.state.last_listening()
+    }
+}

@@ -1,0 +1,80 @@
+//! A write gets all its outcomes at once, but reads are executed one by one: each reply is encoded
+//! before the next read runs, so that a long pipeline holds few values, and stops when the output
+//! is full. The unanswered reads then become the rest of their run.
+//!
+//! ```text
+//! while connection.has_next_read() {
+//!     let (command, cursor) = connection.run().next_read();
+//!     if !connection.reply_to_read(cursor, execute(command)) { break }
+//! }
+//! connection.end_reads();
+//! ```
+
+use nodesync_base::types::Outcome;
+use nodesync_commands::table::ReplyShape;
+
+use super::WriteResults;
+use super::results::note_watch_outcome;
+use crate::connection::Connection;
+use crate::connection::runs::run::ReadCursor;
+
+impl Connection {
+    /// True if the oldest run has a further read. A message that the run carries ends the reads,
+    /// and is sent here.
+    #[inline(always)]
+    pub(crate) fn has_next_read(&mut self) -> bool {
+        let run = self.runs.current_mut();
+        match run.unanswered_shapes().first() {
+            Some(ReplyShape::Exec) => {
+                run.next_command();
+                self.responder.send_carried(run, &mut self.state);
+                false
+            }
+            shape => shape.is_some(),
+        }
+    }
+
+    /// Writes the reply to the next read, and to the deferred requests after it. False if the next
+    /// reply must wait for space in the output, or for the node.
+    #[inline(always)]
+    pub(crate) fn reply_to_read(&mut self, cursor: ReadCursor, outcome: Outcome) -> bool {
+        let Connection { responder, runs, transaction, state: conn, .. } = self;
+        let shape = runs.current_mut().pass_read(cursor);
+        note_watch_outcome(&outcome, runs, transaction);
+        conn.calls.look_up(shape, &outcome);
+        responder.put(shape, conn.server_info.limits.reply(shape, outcome), conn);
+        let run = runs.current_mut();
+        let must_wait = run.is_deferred_due() && !responder.answer_deferred(run, conn);
+        !must_wait && !responder.writer.is_full()
+    }
+
+    /// Ends the wait of the reads. The run keeps the reads that have no reply yet.
+    #[inline(always)]
+    pub(crate) fn end_reads(&mut self) {
+        self.become_idle();
+        let Connection { responder, runs, transaction, state: conn, .. } = self;
+        // The replies that need no further outcome must not wait for the rest of the run.
+        let run = runs.current_mut();
+        if responder.has_question()
+            || !run.finish()
+                && (run.is_deferred_due() || run.has_refusal() || run.is_message_due(conn))
+        {
+            responder.write_replies(WriteResults::default(), runs, transaction, conn);
+        }
+    }
+
+    /// Answers the first reads with outcomes that are known already, and ends their wait.
+    pub(crate) fn finish_reads(&mut self, outcomes: impl IntoIterator<Item = Outcome>) {
+        self.long.release();
+        for outcome in outcomes {
+            if !self.has_next_read() {
+                break;
+            }
+            let (_, cursor) = self.run().next_read();
+            if !self.reply_to_read(cursor, outcome) {
+                break;
+            }
+        }
+        self.end_reads();
+    }
+}

@@ -1,0 +1,49 @@
+//! Replies that others write for this session: the owner of a key if they are long, and a reader
+//! thread if they are cold.
+
+use nodesync_commands::table::{PortableShape, ReplyShape};
+use nodesync_protocol::framing::Protocol;
+use nodesync_protocol::framing::parts::ColdReply;
+
+use crate::connection::Connection;
+use crate::connection::transaction::exec_reply::Item;
+use crate::forwarding::rendering::Rendering;
+
+impl Connection {
+    /// The renderings of the commands under way that have no reply yet.
+    pub(crate) fn renderings(&self) -> impl Iterator<Item = Rendering> {
+        let mut transactions = self.runs.current().transactions.iter();
+        let queued = |item: &Item| match item {
+            Item::Store(_, shape) => Some(PortableShape::of(*shape)),
+            _ => None,
+        };
+        self.runs.current().unanswered_shapes().iter().map(move |shape| match *shape {
+            // On a line, the item of a list has other bytes than a whole reply.
+            ReplyShape::Exec if self.state.profile.protocol != Protocol::Line => {
+                let items = transactions.next().map_or(&[][..], |reply| reply.items());
+                Rendering::Queued(items.iter().filter_map(queued).collect())
+            }
+            shape => PortableShape::of(shape).map_or(Rendering::AtCaller, Rendering::Whole),
+        })
+    }
+
+    /// Notes that the current work is forwarded, so that no later run is under way. Returns the
+    /// positions of its piggybacked commands. If there are any, a write may end before one of them.
+    pub(crate) fn note_forwarded(&mut self) -> Vec<usize> {
+        // A script in another group returns its messages to this node.
+        self.state.has_direct_message |= self.runs.current().has_scripts();
+        self.runs.current_mut().note_forwarded()
+    }
+
+    /// Takes the next window of the remote reply, or `None` after the last one.
+    pub(crate) fn finish_window(&mut self, window: Option<&[u8]>) {
+        self.become_idle();
+        self.responder.put_remote_window(window, &mut self.state);
+    }
+
+    /// Takes a cold reply back from its reader thread, with the next window.
+    pub(crate) fn finish_cold_window(&mut self, reply: Box<ColdReply>) {
+        self.become_idle();
+        self.responder.return_cold(reply, &mut self.state);
+    }
+}

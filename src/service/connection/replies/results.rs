@@ -1,0 +1,248 @@
+//! The replies of the oldest run. Each has one of four sources: an outcome of the store, a request
+//! that was deferred, a refusal of the work, or a message that never reached the log.
+
+use nodesync_base::types::{Database, KeyState, Outcome, Unknown, Unserved};
+use nodesync_commands::Watch;
+use nodesync_commands::table::{Args, Reply, ReplyShape};
+use nodesync_protocol::command::{CommandSpecExt, NodeRequest, Response, TABLE};
+use nodesync_protocol::connection::state::ConnState;
+use nodesync_protocol::framing::{Protocol, line, resp};
+
+use super::{Responder, WriteResults};
+use crate::connection::runs::RunQueue;
+use crate::connection::runs::deferred::{Action, Deferred};
+use crate::connection::runs::run::Run;
+use crate::connection::transaction::Transaction;
+use crate::connection::transaction::exec_reply::discarded_for_oom;
+use crate::connection::transaction::watched::CHANGED;
+
+impl Responder {
+    /// Continues the waiting replies, after the driver may have sent some output. True if the last
+    /// of them is written, and a flush must follow it.
+    #[inline]
+    pub(crate) fn resume(
+        &mut self,
+        runs: &mut RunQueue,
+        transaction: &mut Transaction,
+        conn: &mut ConnState,
+    ) -> bool {
+        self.writer.note_sent();
+        if !self.has_waiting_replies() {
+            return false;
+        }
+        let added = self.writer.continue_reply();
+        self.note_part(added, conn);
+        if let Some(results) = self.unreplied.take() {
+            self.write_replies(results, runs, transaction, conn);
+        }
+        !self.has_waiting_replies() && std::mem::take(&mut self.owes_flush)
+    }
+
+    /// Writes the known replies of the oldest run, until the output is full.
+    pub(crate) fn write_replies(
+        &mut self,
+        mut results: WriteResults,
+        runs: &mut RunQueue,
+        transaction: &mut Transaction,
+        conn: &mut ConnState,
+    ) {
+        let start = runs.current().answered();
+        let offset = runs.current().offset();
+        while self.may_reply() {
+            let run = runs.current_mut();
+            if run.is_deferred_due() {
+                self.answer_deferred(run, conn);
+            } else if run.answered() < results.end {
+                self.reply_to_write(&mut results, runs, transaction, conn);
+            } else if !run.has_refusal() || !self.reply_with_refusal(runs, transaction, conn) {
+                let run = runs.current_mut();
+                if !run.is_message_due(conn) {
+                    break;
+                }
+                run.next_shape();
+                self.send_carried(run, conn);
+            }
+        }
+        if self.question.is_none() && runs.current_mut().finish() {
+            return;
+        }
+        runs.current_mut().skip_answered(start, offset);
+        if !self.may_reply() {
+            self.writer.note_shared_values();
+            self.unreplied = Some(results);
+        }
+    }
+
+    /// Writes the reply to the next command.
+    #[inline]
+    fn reply_to_write(
+        &mut self,
+        results: &mut WriteResults,
+        runs: &mut RunQueue,
+        transaction: &mut Transaction,
+        conn: &mut ConnState,
+    ) {
+        let is_line = conn.profile.protocol == Protocol::Line;
+        let Some((shape, key)) = runs.current_mut().next_write(is_line) else {
+            return results.end = 0;
+        };
+        let outcome = if shape == ReplyShape::Script { None } else { results.outcomes.next() };
+        let reply = match outcome {
+            // The most frequent reply needs no `Reply`. The line protocol needs the key for it.
+            Some(Outcome::Done) if shape == ReplyShape::Stored && key.is_some() == is_line => {
+                conn.calls.answer(None);
+                let out = self.writer.output().own();
+                let len = out.len();
+                if conn.wants_reply() {
+                    match key.map(Database::split) {
+                        Some((_, key)) => line::write_stored(out, key, results.by),
+                        None => out.extend_from_slice(resp::OK),
+                    }
+                }
+                return conn.calls.note_reply(out.len() - len);
+            }
+            Some(outcome) if shape == ReplyShape::Exec => {
+                let reply = runs.current_mut().transactions.pop_front().expect("each EXEC has one");
+                return self.reply_to_exec(reply, outcome, conn);
+            }
+            // A run from before the node knew of other groups may be split among them, and then its
+            // WATCH can fail alone. An error would promise that the EXEC does nothing.
+            Some(Outcome::Failed(_)) if runs.current().has_answered_absorbed_watch() => Reply::OK,
+            Some(outcome) => {
+                note_watch_outcome(&outcome, runs, transaction);
+                conn.calls.look_up(shape, &outcome);
+                conn.server_info.limits.reply(shape, outcome)
+            }
+            None => results.replies.next().unwrap_or_else(|| {
+                debug_assert!(false, "fewer outcomes than commands");
+                Reply::Unserved(Unknown::ResultLost.into())
+            }),
+        };
+        self.put(shape, reply, conn);
+    }
+
+    /// Writes the error for the next command. False if that command is not refused.
+    #[cold]
+    fn reply_with_refusal(
+        &mut self,
+        runs: &mut RunQueue,
+        transaction: &mut Transaction,
+        conn: &mut ConnState,
+    ) -> bool {
+        let Some((shape, mut reply)) = runs.current_mut().next_refused() else { return false };
+        note_failed_command(runs, transaction);
+        if shape == ReplyShape::Exec {
+            let may_be_done = matches!(reply, Reply::Unserved(Unserved::Unknown(_)));
+            if runs.current().transactions[0].is_local && !may_be_done {
+                self.send_carried(runs.current_mut(), conn);
+                return true;
+            }
+            let refused = runs.current_mut().transactions.pop_front().expect("each EXEC has one");
+            refused.settle_database(false, conn);
+            if let Reply::Unserved(why) = reply
+                && why.is_oom()
+            {
+                reply = discarded_for_oom(why);
+            }
+        }
+        self.put(shape, reply, conn);
+        true
+    }
+
+    /// Executes the next transaction, which has not reached the log and needs no store.
+    #[cold]
+    pub(super) fn send_carried(&mut self, run: &mut Run, conn: &mut ConnState) {
+        let reply = run.transactions.pop_front().expect("each EXEC has one");
+        self.reply_to_exec(reply, Outcome::All(Vec::new()), conn);
+    }
+
+    /// Answers the deferred requests whose turn has come. False if the next reply must wait.
+    #[inline(never)]
+    pub(super) fn answer_deferred(&mut self, run: &mut Run, conn: &mut ConnState) -> bool {
+        while self.may_reply()
+            && run.is_deferred_due()
+            && let Some(Deferred { action, is_refused }) = run.next_deferred()
+        {
+            match action {
+                Action::Reply(reply) if is_refused => {
+                    if let Some(code) = reply.error_code() {
+                        conn.calls.count_error(code);
+                    }
+                    self.write_reply(ReplyShape::Plain, reply, conn);
+                }
+                Action::Reply(reply) => self.put(ReplyShape::Plain, reply, conn),
+                Action::Call { spec, request, words, has_return } => {
+                    match spec.run(Args::new(&request, &words), conn, TABLE) {
+                        Ok(Response::Now(reply, ReplyShape::Status)) if !has_return => {
+                            self.respond(Response::plain(reply), conn);
+                        }
+                        response => self.respond(response.unwrap_or_else(Response::plain), conn),
+                    }
+                }
+                Action::Exec(reply) => self.reply_to_exec(*reply, Outcome::All(Vec::new()), conn),
+                Action::Push(push) => self.put_push(&push, conn),
+                Action::EndTracking(number) => self.end_tracking(number, conn),
+                Action::EndFormerTracking => {
+                    conn.former_trackings -= 1;
+                    self.respond(
+                        Response::Ask(NodeRequest::EndFormerTracking, ReplyShape::Plain),
+                        conn,
+                    );
+                }
+            }
+        }
+        self.may_reply()
+    }
+
+    /// Answers the OFF after this number of commands. A later ON or OFF may have superseded it.
+    fn end_tracking(&mut self, number: u64, conn: &mut ConnState) {
+        if conn.ending_tracking.as_ref().is_some_and(|it| it.1 == number) {
+            self.respond(Response::Ask(NodeRequest::Track(None), ReplyShape::Plain), conn);
+        } else {
+            self.put(ReplyShape::Plain, Reply::OK, conn);
+        }
+    }
+}
+
+/// Passes the outcome of the command that is being answered to its transaction, if it is a WATCH.
+#[inline(always)]
+pub(super) fn note_watch_outcome(
+    outcome: &Outcome,
+    runs: &mut RunQueue,
+    transaction: &mut Transaction,
+) {
+    match outcome {
+        Outcome::States(states) => take_states(states, runs, transaction),
+        Outcome::Failed(_) => note_failed_command(runs, transaction),
+        _ => {}
+    }
+}
+
+/// Takes the outcome of the WATCH that is being answered.
+#[cold]
+fn take_states(states: &[KeyState], runs: &mut RunQueue, transaction: &mut Transaction) {
+    let Some((Watch { keys, id }, epoch)) = runs.current().answered_watch() else {
+        return;
+    };
+    if epoch == transaction.epoch() {
+        return transaction.watch(&keys, states);
+    }
+    // The watched keys were forgotten meanwhile. If an EXEC did that, it is the next one in flight.
+    let next = runs.iter_mut().flat_map(|run| &mut run.transactions).find(|it| !it.is_implicit);
+    if let Some(reply) = next.filter(|it| it.epoch == epoch)
+        && let Some(pending) = &mut reply.pending
+        && let Some(id) = id
+    {
+        pending.answers.push((id, states.to_vec()));
+    }
+}
+
+/// Notes that the command which is being answered has failed. If it is a WATCH, its keys count
+/// as changed: the client may not have read the error before it has sent EXEC.
+#[cold]
+fn note_failed_command(runs: &mut RunQueue, transaction: &mut Transaction) {
+    let count = runs.current().answered_watch().map(|(watch, _)| watch.keys.len());
+    if let Some(count) = count {
+        take_states(&vec![CHANGED; count], runs, transaction);
+    }
+}

@@ -1,0 +1,102 @@
+//! A pipeline would need one round trip for each run if the connection parsed nothing while its
+//! oldest run waits. So it parses ahead, and launches *early* runs for `lookahead` to send. This
+//! file decides how far that may go.
+
+use nodesync_base::clock::Now;
+use nodesync_protocol::{ConnState, NodeRequest, Profile, Reply};
+
+use super::Taken;
+use crate::connection::Connection;
+use crate::connection::runs::RunQueue;
+use crate::connection::runs::phase::Phase;
+use crate::connection::runs::run::Run;
+
+/// The most runs after the oldest one. Each transaction with a script is a run.
+const RUNS_MAX: usize = 255;
+
+/// No further run begins once the runs hold this much memory. It counts for `--max-client-memory`,
+/// and batches of this size gain little from overlapping.
+const RUN_BYTES_MAX: usize = 512 << 10;
+
+/// A longer request or transaction is read only after all replies, because it may need working
+/// memory.
+const UNREAD_BYTES_MAX: usize = 64 << 10;
+
+impl Connection {
+    /// Parses the next run while the oldest run waits, and launches it. Or it passes a CLIENT
+    /// TRACKING before that run to the node, by `answer`. False if it has done neither, because the
+    /// next request is incomplete or a barrier, or because too much is in flight.
+    pub(crate) fn launch_early(
+        &mut self,
+        now: Now,
+        answer: impl Fn(&Profile, &NodeRequest) -> Reply,
+    ) -> bool {
+        if self.reader.is_empty() && !self.runs.has_open_ahead() {
+            return false;
+        }
+        self.state.follow_users();
+        if !self.may_run_ahead() || self.runs.expects_long_replies() {
+            return false;
+        }
+        self.save_requests();
+        self.runs.enter_newest(&mut self.state.calls);
+        let mut taken = Taken::Done;
+        while !self.reader.is_empty() && matches!(taken, Taken::Done) {
+            taken = self.take_request();
+        }
+        // The next run needs the estimate for the last command too.
+        self.runs.expects_long_replies();
+
+        let is_launched = !matches!(taken, Taken::Ask(_))
+            && launch_newest(&mut self.runs, !self.reader.is_empty(), now, &self.state);
+        self.save_requests();
+        self.runs.return_to_oldest(&mut self.state.calls);
+        let Taken::Ask(tracking) = taken else { return is_launched };
+        let reply = answer(self.profile(), &tracking);
+        self.finish_tracking(tracking, reply);
+        true
+    }
+
+    /// True if further requests could be sent beside the [runs in flight](crate::InFlight::Runs).
+    pub fn wants_input(&self) -> bool {
+        self.runs.may_send_more() && self.may_read_ahead()
+    }
+
+    /// True if more bytes of the client may complete an early run.
+    pub(crate) fn may_read_ahead(&self) -> bool {
+        self.reader.len() < UNREAD_BYTES_MAX && self.may_run_ahead()
+    }
+
+    fn may_run_ahead(&self) -> bool {
+        let oldest = self.run();
+        let is_first_of_chain = matches!(oldest.phase, Phase::Launched)
+            && oldest.needs_majority()
+            && !oldest.is_barrier();
+        // A client that does not read its replies must come to rest, where it can be closed.
+        let writer = self.responder.writer();
+        let is_reading = !writer.has_unread() && !writer.is_full();
+        // A long request or transaction does not overlap with others.
+        let is_long = self.long.has_permit() || self.transaction.queued_len() >= UNREAD_BYTES_MAX;
+        is_first_of_chain
+            && self.state.overlaps_runs()
+            && !self.state.closing
+            && !is_long
+            && is_reading
+            && self.runs.others().len() < RUNS_MAX
+            && oldest.own_bytes() + self.state.calls.request_bytes() + self.runs.later_bytes()
+                < RUN_BYTES_MAX
+    }
+}
+
+/// Launches the newest run. False if it has to wait until it is the oldest.
+fn launch_newest(runs: &mut RunQueue, has_input: bool, now: Now, conn: &ConnState) -> bool {
+    // Messages alone stay out of the log, unless they hold up a request that cannot join them.
+    let holds_up = runs.current().has_only_messages() && has_input;
+    // A scan cannot go through the log before a write, and must not see that write.
+    let may_launch = (runs.current().needs_majority() || holds_up)
+        && (runs.current().only_reads() && !holds_up || !runs.others().any(Run::is_unlogged));
+    if may_launch {
+        runs.current_mut().launch_early(holds_up, now, conn.node.clock);
+    }
+    may_launch
+}

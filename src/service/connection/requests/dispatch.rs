@@ -1,0 +1,326 @@
+//! The way of one complete request: it joins the run, is answered at once, or waits in the input.
+
+use std::sync::Arc;
+
+use nodesync_base::types::Consistency;
+use nodesync_commands::Command;
+use nodesync_commands::table::{Args, Reply, ReplyShape, level_is_unknown};
+use nodesync_protocol::admission::{
+    Call, LevelNeed, Refused, SHORT_OF_MEMORY, admit, check_level, level_need, read,
+};
+use nodesync_protocol::command::{
+    BlockingPop, CommandSpec, CommandSpecExt, Handler, NodeRequest, Response, TABLE,
+    TransactionStep, calls,
+};
+use nodesync_protocol::connection::state::ConnState;
+
+use super::Taken;
+use super::messages::carries_messages;
+use super::router::{Choice, may_log_watch};
+use crate::connection::runs::deferred::{Action, Deferred};
+use crate::connection::runs::run::Run;
+use crate::connection::transaction::Transaction;
+use crate::connection::{AnswerUse, Connection};
+
+/// Queues a command between MULTI and EXEC. An error is the reply.
+fn queue(
+    transaction: &mut Transaction,
+    conn: &mut ConnState,
+    call: Call<'_>,
+) -> Result<Reply, Reply> {
+    let Call { spec, args, mode } = call;
+    match spec.handler {
+        _ if mode.is_some() || !spec.may_be_queued() => {
+            transaction.spoil();
+            Err(Reply::error("ERR Command not allowed inside a transaction"))
+        }
+        Handler::Store(_) => {
+            let database = conn.next_database();
+            let mut names = Vec::new();
+            let parsed = read(spec, args, database, &mut names, true, conn);
+            if parsed.as_ref().is_err_and(|error| *error == SHORT_OF_MEMORY) {
+                return Err(SHORT_OF_MEMORY);
+            }
+            if let Ok(parsed) = &parsed
+                && let Some(reads) = transaction.late_reads()
+            {
+                reads.note_store(&parsed.command, spec, args, database);
+            }
+            parsed.iter().for_each(|parsed| conn.caching.note(&parsed.command));
+            transaction.push_store(spec.name, parsed, conn)
+        }
+        Handler::Script(parse) => {
+            let step = parse(args).and_then(|step| step.admitted(conn.next_database(), conn));
+            transaction.push_script(spec.name, args.end(), step, conn)
+        }
+        _ => transaction.push_session(spec, args, conn),
+    }
+}
+
+/// Notes the keys that a command of the run watches, or that its client caches.
+#[inline(always)]
+fn note_keys(
+    run: &mut Run,
+    conn: &mut ConnState,
+    transaction: &Transaction,
+    command: &Command<'_>,
+) {
+    if matches!(command, Command::Watch(_)) {
+        run.note_watch(command, transaction.epoch(), conn);
+    }
+    if conn.caching.tracking.is_some() {
+        conn.caching.note(command);
+        run.take_keys(conn);
+    }
+}
+
+/// True if the requests before a refused one may remove the reason: a deletion frees memory,
+/// and the rights to an index depend on its definition.
+fn may_be_lifted(refused: &Refused<'_>, words: Args<'_>, conn: &ConnState) -> bool {
+    match refused {
+        Refused::Other(reply) => matches!(reply, Reply::Unserved(_)),
+        Refused::Unauthenticated(_) => false,
+        // The audit log gets the events of earlier scripts first.
+        Refused::Denied(..) if conn.audited.is_some() => true,
+        Refused::Denied(..) => {
+            words.at(0).get(..3).is_some_and(|it| it.eq_ignore_ascii_case(b"ft."))
+        }
+    }
+}
+
+/// True if other calls of the command take time, which share their entry in the statistics.
+fn needs_store(spec: &CommandSpec) -> bool {
+    matches!(spec.handler, Handler::Store(_) | Handler::Script(_))
+        || matches!(spec.name, "exec" | "watch")
+}
+
+impl Connection {
+    /// Executes the first request in the input, or adds it to the run. A request that cannot join
+    /// the run stays in the input until the run is answered.
+    #[expect(clippy::too_many_lines, reason = "the way of a request reads best in one piece")]
+    pub(super) fn execute(&mut self, len: usize) -> Taken {
+        let words = self.reader.request();
+        let Call { spec, args, mode } = match admit(&self.state, words) {
+            Ok(call) if self.state.node.is_level_pending && self.has_found_level != Some(true) => {
+                match level_need(&call, self.state.next_database(), &self.state) {
+                    LevelNeed::None => call,
+                    _ if self.has_found_level.is_none() => {
+                        return self.ask_for_level();
+                    }
+                    LevelNeed::Preferred => call,
+                    LevelNeed::Required => return self.refuse_request(len, level_is_unknown()),
+                }
+            }
+            Ok(call) => call,
+            Err(refused)
+                if self.runs.owes_replies() && may_be_lifted(&refused, words, &self.state) =>
+            {
+                return Taken::NotYet;
+            }
+            Err(refused) => return self.refuse_request(len, refused.reply(&self.state, true)),
+        };
+        if spec.is_keyless_or_noscript {
+            let owes = self.runs.owes_replies();
+            let Connection { state: conn, responder, transaction, index_checks, .. } = self;
+            if conn.audited.is_some() && !responder.audit(spec, args, owes, transaction, conn) {
+                return Taken::NotYet;
+            }
+            let due = spec.is_noscript.then(|| index_checks.due(spec, args, len, conn));
+            if let Some(due) = due.flatten() {
+                return self.check_index(len, spec, due);
+            }
+        }
+        if self.transaction.is_open() && !spec.runs_at_once() {
+            self.long.note_queued();
+            let queued = queue(&mut self.transaction, &mut self.state, Call { spec, args, mode });
+            if queued == Err(SHORT_OF_MEMORY) {
+                return self.await_decoding(len);
+            }
+            self.long.end_decoding_wait();
+            return self.reply_now(len, Some(spec), queued.map(Response::plain));
+        }
+        let database = self.state.profile.database;
+        let mut names = Vec::new();
+        let parsed = match spec.handler {
+            Handler::Store(_) => read(spec, args, database, &mut names, true, &self.state),
+            Handler::Transaction(TransactionStep::Watch) if !self.transaction.is_open() => {
+                let may_be_logged = may_log_watch(mode, len, &self.runs, &self.state);
+                self.transaction.read_watch(spec, args, &mut names, may_be_logged, &self.state)
+            }
+            Handler::Script(parse) => return self.join_script(len, spec, parse(args)),
+            _ => return self.execute_own(len, spec),
+        };
+        match parsed {
+            Ok(mut parsed) => {
+                self.index_checks.add_cutoffs(&mut parsed.command, &self.state);
+                if let Err(reply) = check_level(&parsed.command, &self.state) {
+                    return self.reply_now(len, Some(spec), Err(reply));
+                }
+                if let Some(timeout) = spec.timeout(args) {
+                    let own = || self.state.consistency_of(&parsed.command);
+                    let is_strong = mode.unwrap_or_else(own) == Consistency::Strong;
+                    let pop = BlockingPop::new(&parsed.command).called_by(&self.state, args);
+                    let pop = Arc::new(pop);
+                    let ask = |timeout| NodeRequest::Pop { pop, timeout, is_strong };
+                    let response = timeout.map(|it| Response::Ask(ask(it), parsed.shape));
+                    return self.reply_now(len, Some(spec), response);
+                }
+                if self.runs.current().would_log_many_reads(&parsed.command)
+                    && self.runs.expects_long_replies()
+                {
+                    return Taken::NotYet;
+                }
+                let Choice { route, own_route } =
+                    self.router.choose(&mut parsed.command, mode, len, &self.runs, &self.state);
+                let run = self.runs.current_mut();
+                // Another route or a full run: this command begins the next run.
+                if !run.push(&parsed, route, len, &self.state) {
+                    return Taken::NotYet;
+                }
+                if let Some(own_route) = own_route {
+                    run.note_piggybacked_command(&parsed.command, own_route, &self.state);
+                }
+                note_keys(run, &mut self.state, &self.transaction, &parsed.command);
+                self.joined(len, spec)
+            }
+            Err(reply) if reply == SHORT_OF_MEMORY => self.await_decoding(len),
+            Err(reply) => {
+                self.long.end_decoding_wait();
+                self.reply_now(len, Some(spec), Err(reply))
+            }
+        }
+    }
+
+    /// Executes a request that is neither a store command nor a script.
+    fn execute_own(&mut self, len: usize, spec: &'static CommandSpec) -> Taken {
+        let args = self.reader.request();
+        let response = match spec.handler {
+            Handler::Transaction(TransactionStep::Exec) => return self.exec(len, spec),
+            Handler::Transaction(step) => {
+                self.transaction.take(step, &mut self.state).map(Response::plain)
+            }
+            Handler::With => {
+                Err(Reply::error("ERR WITH takes a command that reads or writes keys"))
+            }
+            // These concern only how the later requests are read.
+            _ if !self.runs.owes_replies()
+                || matches!(spec.name, "select" | "client|caching" | "client|getredir") =>
+            {
+                spec.run(args, &mut self.state, TABLE)
+            }
+            _ if spec.name == "client|tracking" => return self.track_ahead(len, spec),
+            _ if spec.publishes() && carries_messages(len, false, &self.runs, &self.state) => {
+                return self.carry_message(len, spec);
+            }
+            _ if spec.may_be_deferred(args, &self.state) => {
+                let (request, words) = args.to_owned();
+                let has_return = self.reader.has_return();
+                return self.defer(
+                    len,
+                    Some(spec),
+                    Action::Call { spec, request, words, has_return },
+                );
+            }
+            _ => return Taken::NotYet,
+        };
+        if std::mem::take(&mut self.state.is_reset) {
+            self.transaction.discard(&mut self.state);
+        }
+        self.reply_now(len, Some(spec), response)
+    }
+
+    /// Lets the first request in the input wait until the node knows the feature level.
+    fn ask_for_level(&mut self) -> Taken {
+        // Only one piece of work is in progress at a time.
+        if self.runs.owes_replies() {
+            return Taken::NotYet;
+        }
+        self.answer_use = AnswerUse::LevelCheck;
+        Taken::Ask(NodeRequest::Level)
+    }
+
+    /// Refuses the first request in the input with this reply.
+    pub(super) fn refuse_request(&mut self, len: usize, reply: Reply) -> Taken {
+        if calls(self.reader.request(), "exec") {
+            return self.refuse_exec(len, reply);
+        }
+        self.transaction.spoil();
+        if matches!(reply, Reply::Unserved(why) if why.is_oom()) {
+            self.state.refused_for_memory += 1;
+        }
+        self.reply_now(len, None, Err(reply))
+    }
+
+    /// Ends the first request in the input, which has joined the run.
+    pub(super) fn joined(&mut self, len: usize, spec: &'static CommandSpec) -> Taken {
+        self.note_call(Some(spec));
+        self.consume(len);
+        Taken::Done
+    }
+
+    /// Answers the first request in the input, after the requests before it.
+    pub(super) fn reply_now(
+        &mut self,
+        len: usize,
+        spec: Option<&'static CommandSpec>,
+        response: Result<Response, Reply>,
+    ) -> Taken {
+        if let Err(error) = &response {
+            self.transaction.note_refusal(self.reader.request(), error);
+        }
+        if self.runs.owes_replies() {
+            return match response {
+                Ok(Response::Now(reply, _)) | Err(reply) => {
+                    self.defer(len, spec, Action::Reply(reply))
+                }
+                Ok(Response::Ask(..)) => Taken::NotYet,
+            };
+        }
+        self.note_call(spec);
+        self.state.profile.request_bytes = len;
+        let has_return = self.reader.has_return();
+        self.consume(len);
+        match response {
+            // A health check that ends with QUIT expects `+OK`. The lines of telnet end alike, but
+            // a person there has had all replies in the form of the line protocol.
+            Ok(Response::Now(reply, ReplyShape::Status))
+                if !has_return || self.is_by_hand && self.state.closing =>
+            {
+                self.responder.put(ReplyShape::Plain, reply, &mut self.state);
+            }
+            Ok(Response::Now(reply, shape)) => {
+                self.responder.put_audited(shape, reply, &mut self.state)
+            }
+            Err(reply) => self.responder.put(ReplyShape::Plain, reply, &mut self.state),
+            Ok(Response::Ask(question, shape)) => {
+                self.answer_use = AnswerUse::Reply(shape);
+                return Taken::Ask(question);
+            }
+        }
+        self.settle();
+        Taken::Done
+    }
+
+    /// Adds the first request in the input to the run. Without a `spec` it is refused.
+    pub(super) fn defer(
+        &mut self,
+        len: usize,
+        spec: Option<&'static CommandSpec>,
+        action: Action,
+    ) -> Taken {
+        let is_refused = spec.is_none();
+        if is_refused {
+            // Its bytes must not be among the requests that SLOWLOG reads again.
+            self.save_requests();
+        }
+        self.note_call(spec);
+        self.consume(len);
+        if is_refused {
+            self.state.calls.take_bytes();
+        } else if !spec.is_some_and(needs_store) || self.transaction.is_open() {
+            self.state.calls.leave_untimed();
+        }
+        self.runs.current_mut().defer(Deferred { action, is_refused });
+        Taken::Done
+    }
+}

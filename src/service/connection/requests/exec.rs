@@ -1,0 +1,154 @@
+//! EXEC in a pipeline: when its transaction may join a run, and in which form.
+
+use nodesync_base::types::{Key, KeyState, Outcome};
+use nodesync_commands::table::Reply;
+use nodesync_protocol::command::{self, CommandSpec, Handler, Response};
+use nodesync_protocol::connection::state::ConnState;
+use nodesync_protocol::framing::input::KEEP_BYTES;
+
+use super::Taken;
+use super::messages::carried_messages;
+use crate::connection::input::RequestReader;
+use crate::connection::runs::deferred::Action;
+use crate::connection::runs::run::{Route, Run};
+use crate::connection::transaction::Transaction;
+use crate::connection::transaction::watched::{LateStates, Watched};
+use crate::connection::{AnswerUse, Connection};
+
+impl Connection {
+    /// EXEC: the queued commands become one operation of the store, or one job.
+    pub(super) fn exec(&mut self, len: usize, spec: &'static CommandSpec) -> Taken {
+        // Among groups a WATCH and its EXEC may be sent apart.
+        let stays_together = !self.transaction.commands().is_empty() && !self.state.node.has_groups;
+        let pending = self.runs.pending_states(self.transaction.epoch(), stays_together);
+        let Some(pending) = pending else { return Taken::NotYet };
+        let needs_store = !self.transaction.commands().is_empty()
+            || self.transaction.has_script()
+            || self.transaction.watches()
+            || !pending.is_empty();
+        let messages =
+            carried_messages(&mut self.transaction, needs_store, &self.runs, &mut self.state);
+        if self.transaction.is_barrier(&self.state) && self.runs.owes_replies()
+            || !messages.is_empty() && self.runs.owes_message()
+        {
+            return Taken::NotYet;
+        }
+        if let Some(reason) = self.transaction.dropped_for() {
+            return self.refuse_exec(len, Reply::error(reason));
+        }
+        match self.transaction.late_reads().map_or(Ok(None), |it| it.next_check(&self.state)) {
+            Ok(None) => {}
+            Ok(Some(check)) => {
+                self.answer_use = AnswerUse::QueryCheck;
+                return Taken::Ask(check);
+            }
+            Err(reason) => return self.refuse_exec(len, reason),
+        }
+        if let Some(error) = self.transaction.abort(&mut self.state) {
+            return self.reply_now(len, Some(spec), Err(error));
+        }
+        if !needs_store && messages.is_empty() {
+            return self.exec_without_store(len, spec);
+        }
+        let carried = messages.len();
+        // The command copies each watched key, and EXEC itself is too short to have a reservation.
+        let watched_bytes = self.transaction.watched_bytes();
+        let _scratch =
+            (watched_bytes > KEEP_BYTES).then(|| self.state.count_scratch(2 * watched_bytes));
+        let Connection { transaction, runs, state: conn, .. } = self;
+        if !push_transaction(transaction, &pending, messages, needs_store, runs.current_mut(), conn)
+        {
+            return Taken::NotYet;
+        }
+        if stays_together {
+            self.runs.current_mut().absorb_watches();
+        }
+        self.state.has_carried_message |= carried > 0;
+        self.runs.current_mut().take_keys(&mut self.state);
+        let mut reply = self.transaction.close(&mut self.state);
+        reply.carried = carried;
+        reply.is_local = !needs_store;
+        if !pending.is_empty() {
+            let position = self.runs.current().len() - 1;
+            reply.pending = Some(Box::new(LateStates { position, answers: Vec::new() }));
+        }
+        self.runs.current_mut().note_exec(reply);
+        self.joined(len, spec)
+    }
+
+    fn exec_without_store(&mut self, len: usize, spec: &'static CommandSpec) -> Taken {
+        let mut reply = Box::new(self.transaction.close(&mut self.state));
+        if self.runs.owes_replies() {
+            // Nothing can discard this transaction, so later requests know their database.
+            reply.settle_database(true, &mut self.state);
+            return self.defer(len, Some(spec), Action::Exec(reply));
+        }
+        let response = reply.finish(Outcome::All(Vec::new()), &mut self.state);
+        if matches!(response, Response::Ask(..)) {
+            self.responder.await_answer(reply);
+        }
+        self.reply_now(len, Some(spec), Ok(response))
+    }
+
+    /// Refuses EXEC itself for this reason. As in Redis, the transaction is over then.
+    pub(super) fn refuse_exec(&mut self, len: usize, reason: Reply) -> Taken {
+        self.transaction.discard(&mut self.state);
+        let reply = match reason {
+            Reply::Error(text) => {
+                let reason = text.strip_prefix("ERR ").unwrap_or(&text);
+                Reply::error(format!("EXECABORT Transaction discarded because of: {reason}"))
+            }
+            unserved => unserved,
+        };
+        self.reply_now(len, None, Err(reply))
+    }
+}
+
+/// Adds the open transaction to the run, with further watched keys and with its messages. False
+/// if it cannot join.
+fn push_transaction(
+    transaction: &mut Transaction,
+    pending: &[(Key, KeyState)],
+    messages: Vec<Vec<u8>>,
+    needs_store: bool,
+    run: &mut Run,
+    conn: &mut ConnState,
+) -> bool {
+    let route = Route::through_log(conn);
+    let len = transaction.command_len()
+        + Watched::bytes_of(pending.iter().map(|(key, _)| &key[..]))
+        + messages.iter().map(Vec::len).sum::<usize>();
+    if !transaction.has_script() {
+        let commands;
+        let mut exec = transaction.command();
+        exec.watched.extend(pending.iter().map(|(key, state)| (&key[..], *state)));
+        if !messages.is_empty() {
+            commands = [exec.commands, &messages.concat()[..]].concat();
+            exec.commands = &commands;
+        }
+        return run.push_exec(exec, !needs_store, route, len, conn);
+    }
+    if run.has_commands() {
+        return false;
+    }
+    let steps = transaction.take_steps(messages);
+    let mut watched = transaction.watched();
+    watched.extend_from_slice(pending);
+    run.push_transaction(steps, watched, route, len, conn);
+    // As in Redis, MONITOR shows EXEC after the commands of its scripts.
+    conn.calls.run.script_at = conn.calls.run.shown.len();
+    true
+}
+
+/// True if the first request in the input needs the database that an EXEC in flight decides.
+pub(crate) fn awaits_database(reader: &RequestReader, conn: &ConnState) -> bool {
+    if conn.selecting.is_empty() || conn.queued_database.is_some() {
+        return false;
+    }
+    let args = reader.request();
+    let has_keys = command::find(args.at(0)).map(|it| it.named(args)).is_some_and(|spec| {
+        matches!(spec.handler, Handler::Store(_) | Handler::Script(_) | Handler::With)
+            || spec.name == "watch"
+    });
+    has_keys || conn.is_limited || conn.node.is_monitored
+}

@@ -1,0 +1,161 @@
+//! The check before some writes of search. The request stays in the input meanwhile.
+//!
+//! FT.ADD and FT.DEL need their index, which only the metadata group knows for sure. A newer kind
+//! of definition needs all groups upgraded, or the old ones could not answer its queries. A change
+//! that treats older documents differently needs the cutoffs of all groups.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use nodesync_base::types::{Database, Level};
+use nodesync_commands::table::{Args, Reply};
+use nodesync_commands::{
+    CUTOFFS_ROW, CatalogChange, Command, INDEX_CHECK_ROW, cutoffs_in, cutoffs_words,
+    index_check_words,
+};
+use nodesync_protocol::command::{
+    CommandSpec, Handler, NodeRequest, SearchCall, changeable_prefixes,
+};
+use nodesync_protocol::connection::state::ConnState;
+
+use super::Taken;
+use crate::connection::{AnswerUse, Connection};
+
+/// The checks of a connection. Like requests that follow each other directly share one, so that a
+/// pipeline of them takes few commits.
+///
+/// Invariant: a request uses only a check that has begun after the request had arrived.
+#[derive(Default)]
+pub(crate) struct IndexChecks {
+    latest: Option<Box<IndexCheck>>,
+}
+
+struct IndexCheck {
+    words: Vec<Bytes>,
+    /// The number of the connection's commands before the latest request that has used it.
+    commands: u64,
+    /// The bytes after that request that had arrived before the check.
+    later_bytes: usize,
+    /// `None` while it is under way.
+    answer: Option<Reply>,
+}
+
+impl IndexChecks {
+    /// The words of the check that a request of `len` bytes still needs, or the error of its check.
+    #[cold]
+    pub fn due(
+        &mut self,
+        spec: &CommandSpec,
+        args: Args<'_>,
+        len: usize,
+        conn: &ConnState,
+    ) -> Option<Result<Vec<Bytes>, Reply>> {
+        let Handler::Store(parse) = spec.handler else { return None };
+        if spec.group != "search" {
+            return None;
+        }
+        // A wrong request gets its own error, as does one that this group's log may not hold.
+        let command = parse(args).ok().filter(|it| conn.may_log(&it.command))?.command;
+        let words = match index_check_words(&command, args) {
+            Some(_) if conn.next_database() != Database::ZERO => {
+                let text = "ERR the documents of an index are in database 0: select it";
+                return Some(Err(Reply::error(text)));
+            }
+            Some(words) => words,
+            // A transaction can change the catalog only if there is no other group.
+            None if conn.node.has_groups
+                && conn.profile.queued.is_none()
+                && let Some(words) = cutoffs_query(&command) =>
+            {
+                words
+            }
+            None if conn.node.has_groups && command.level() > Level::SEARCH => {
+                vec![INDEX_CHECK_ROW.name.into()]
+            }
+            None => return None,
+        };
+        let Some(check) = self.latest.as_mut().filter(|it| it.words == words) else {
+            return Some(Ok(words));
+        };
+        if conn.profile.commands == check.commands + 1 && len <= check.later_bytes {
+            check.commands += 1;
+            check.later_bytes -= len;
+        }
+        match check.answer.as_ref().filter(|_| conn.profile.commands == check.commands) {
+            None => Some(Ok(words)),
+            Some(Reply::Boolean(true) | Reply::Simple(_) | Reply::Bulk(_)) => None,
+            Some(error) => Some(Err(error.clone())),
+        }
+    }
+
+    /// Begins the check with these words. `later_bytes` of input follow its request.
+    fn begin(
+        &mut self,
+        words: Vec<Bytes>,
+        spec: &'static CommandSpec,
+        later_bytes: usize,
+        conn: &ConnState,
+    ) -> NodeRequest {
+        let commands = conn.profile.commands;
+        let check = IndexCheck { words: words.clone(), commands, later_bytes, answer: None };
+        self.latest = Some(Box::new(check));
+        let row = if words[0] == CUTOFFS_ROW.name { CUTOFFS_ROW } else { INDEX_CHECK_ROW };
+        let user = conn.profile.user.clone();
+        NodeRequest::Search(Arc::new(SearchCall {
+            deletable: changeable_prefixes(user.rights(), spec).filter(|_| conn.is_limited),
+            user,
+            ..SearchCall::of_node(row, words)
+        }))
+    }
+
+    /// Takes the node's answer to that check.
+    pub fn take_answer(&mut self, answer: Reply) {
+        self.latest.as_mut().expect("a check has begun").answer = Some(answer);
+    }
+
+    /// Gives the current request the cutoffs that its check has read, if any.
+    #[inline]
+    pub fn add_cutoffs(&self, command: &mut Command<'_>, conn: &ConnState) {
+        if let Some(check) = &self.latest
+            && let Command::ChangeCatalog(change) = command
+            && check.commands == conn.profile.commands
+        {
+            change.cutoffs = check.answer.as_ref().and_then(cutoffs_in);
+        }
+    }
+}
+
+/// The words of the query for the cutoffs that a command may need.
+fn cutoffs_query(command: &Command<'_>) -> Option<Vec<Bytes>> {
+    let Command::ChangeCatalog(it) = command else { return None };
+    match &it.change {
+        CatalogChange::FtDropIndex(drop) => Some(cutoffs_words(drop.index, true)),
+        CatalogChange::FtSynUpdate(update) if update.skips_older() => {
+            Some(cutoffs_words(update.index, false))
+        }
+        _ => None,
+    }
+}
+
+impl Connection {
+    /// Begins the check of the first request in the input, or refuses that request.
+    pub(super) fn check_index(
+        &mut self,
+        len: usize,
+        spec: &'static CommandSpec,
+        due: Result<Vec<Bytes>, Reply>,
+    ) -> Taken {
+        let words = match due {
+            // An earlier request may create the index.
+            Ok(_) if self.runs.owes_replies() => return Taken::NotYet,
+            Ok(words) => words,
+            Err(error) => {
+                self.transaction.spoil();
+                return self.reply_now(len, Some(spec), Err(error));
+            }
+        };
+        let later_bytes = self.reader.len().saturating_sub(len);
+        self.answer_use = AnswerUse::IndexCheck;
+        Taken::Ask(self.index_checks.begin(words, spec, later_bytes, &self.state))
+    }
+}

@@ -1,0 +1,335 @@
+//! The working memory of a long request or transaction. The session reserves it before it reads
+//! on, and holds it until the answer comes. Meanwhile the socket holds the client back.
+
+use std::task::Waker;
+
+use nodesync_base::clock::Now;
+use nodesync_base::types::{ARGUMENT_BYTES, Consistency, REQUEST_COPIES, Shortage};
+use nodesync_commands::table::Reply;
+use nodesync_protocol::command::calls_restore;
+use nodesync_protocol::connection::state::ConnState;
+use nodesync_protocol::server::info::Limits;
+use nodesync_protocol::server::long_requests::RequestPermit;
+
+use super::Taken;
+use crate::connection::Connection;
+use crate::connection::input::RequestReader;
+use crate::connection::transaction::Transaction;
+
+/// A request asks again after this many new bytes. So a mere announcement reserves nothing, and a
+/// client that only trickles loses its place.
+const STEP_BYTES: usize = 64 << 10;
+
+/// A request is huge if it exceeds the working memory divided by this.
+const HUGE_PARTS: usize = 4;
+
+/// Beside the entry and the value: a follower keeps its proposal, and XADD or EXPIRE copies again.
+const FURTHER_COPIES: usize = 2;
+
+/// An eventual write is also in the overlay, and a command on its key copies it from there.
+const FURTHER_EVENTUAL_COPIES: usize = FURTHER_COPIES + 2;
+
+const TOO_LONG: &str = "OOM the request does not fit into working memory: send it in parts";
+pub(crate) const IN_USE: &str =
+    "TRYAGAIN other requests hold the working memory: the command was not done";
+
+/// The working memory of a connection's long request. An open transaction and the incomplete
+/// request after it count as one.
+///
+/// Invariant: a long request is read only while it has a permit. It asks again whenever it has
+/// grown by [`STEP_BYTES`].
+#[derive(Debug, Default)]
+pub(crate) struct LongRequest {
+    /// True if the session must look at it even while the input buffer is small.
+    is_possible: bool,
+    permit: Option<RequestPermit>,
+    /// The known length of the request when it last got memory, and the bytes that had arrived.
+    admitted_len: usize,
+    arrived_len: usize,
+    decoding: Option<Box<DecodingWait>>,
+}
+
+/// The wait of a complete RESTORE for the memory to decode its payload. The payload may be
+/// compressed, so only an attempt shows the need. The request stays in the input meanwhile.
+#[derive(Debug, Default)]
+pub struct DecodingWait {
+    /// Set by a failed attempt. The driver clears it to allow the next one.
+    pub shortage: Option<Shortage>,
+    /// The driver's time-out, which outlasts the attempts.
+    pub until: Option<Now>,
+    /// True if the next attempt is the last.
+    pub is_overdue: bool,
+}
+
+/// A request that has begun to arrive, together with its open transaction.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Upload {
+    /// Its expected length.
+    pub len: usize,
+    /// The part of that length that has arrived.
+    pub arrived_len: usize,
+}
+
+/// The size of a request so far.
+#[derive(Clone, Copy)]
+struct RequestSize {
+    /// Its length, as far as it is announced.
+    known_len: usize,
+    arrived_len: usize,
+    /// The working memory that it needs.
+    memory: usize,
+}
+
+impl RequestSize {
+    fn of(reader: &RequestReader, transaction: &Transaction) -> RequestSize {
+        let known_len = transaction.queued_len() + reader.announced_len();
+        let words = reader.word_count() + transaction.queued().unwrap_or(0);
+        RequestSize {
+            known_len,
+            arrived_len: transaction.queued_len() + reader.len(),
+            memory: REQUEST_COPIES * known_len + ARGUMENT_BYTES * words,
+        }
+    }
+}
+
+/// What must happen before the session reads more of a request.
+pub(super) enum Admission {
+    Granted,
+    /// The request must wait for memory.
+    Delayed,
+    /// The request is dropped with this error.
+    Refused(&'static str),
+}
+
+impl LongRequest {
+    /// True if the input or the open transaction may be long.
+    #[inline]
+    pub fn is_possible(&self, reader: &RequestReader) -> bool {
+        self.is_possible || reader.is_large()
+    }
+
+    /// Notes that a command has joined a transaction, which grows beside the input buffer.
+    #[inline]
+    pub fn note_queued(&mut self) {
+        self.is_possible = true;
+    }
+
+    /// Notes that a request is queued or refused. The next one must not inherit its time-out.
+    #[inline]
+    pub fn end_decoding_wait(&mut self) {
+        self.decoding = None;
+    }
+
+    /// The wait of a complete request for the memory to decode it.
+    pub fn decoding_wait(&mut self) -> Option<&mut DecodingWait> {
+        self.decoding.as_deref_mut()
+    }
+
+    /// True if the request has a place in the node's queue for working memory.
+    pub fn has_permit(&self) -> bool {
+        self.permit.is_some()
+    }
+
+    /// The working memory that the request holds.
+    pub fn reserved_bytes(&self) -> usize {
+        self.permit.as_ref().map_or(0, RequestPermit::reserved_bytes)
+    }
+
+    /// Frees that memory, because the request is answered or dropped.
+    #[inline]
+    pub fn release(&mut self) {
+        self.permit = None;
+    }
+
+    /// Notes that the request has joined a run, which is launched now.
+    fn launch(&mut self, reader: &mut RequestReader) {
+        if let Some(permit) = &mut self.permit {
+            permit.launch();
+            reader.release_consumed();
+        }
+    }
+
+    /// Reserves the memory for the request so far. False if it must wait for `waker`.
+    fn reserve(
+        &mut self,
+        size: RequestSize,
+        reader: &mut RequestReader,
+        limits: &Limits,
+        waker: &Waker,
+    ) -> bool {
+        let needed = reader.announced_len();
+        // An estimate may be far too high, so it is capped, and never leads to OOM.
+        let estimate = reader.expected_len().min(limits.working_memory.max() / 2);
+        let bytes = size.memory + REQUEST_COPIES * estimate.saturating_sub(needed);
+        let permit = self.permit.get_or_insert_with(|| limits.long_requests.permit());
+        if !permit.grow_to(bytes, &limits.working_memory, waker) {
+            return false;
+        }
+        permit.note_allocated(size.arrived_len);
+        // RESTORE reserves its memory itself, and would wait for this reservation.
+        if calls_restore(reader.request()) {
+            permit.release_memory();
+        }
+        reader.reserve(needed.max(estimate));
+        self.admitted_len = size.known_len;
+        self.arrived_len = size.arrived_len;
+        true
+    }
+
+    /// Decides whether the session may read on.
+    fn admit(
+        &mut self,
+        reader: &mut RequestReader,
+        transaction: &Transaction,
+        conn: &ConnState,
+    ) -> Admission {
+        let limits = &conn.server_info.limits;
+        let size = RequestSize::of(reader, transaction);
+        let is_long = size.arrived_len.min(size.known_len) >= STEP_BYTES
+            && size.memory > limits.working_memory.small_bytes();
+        if self.admitted_len > 0 && (self.permit.is_none() || !is_long) {
+            // The previous long request is over, and its client may now be silent or wait.
+            reader.trim();
+            *self = LongRequest::default();
+        }
+        self.is_possible = is_long || transaction.is_open();
+        if !is_long {
+            return Admission::Granted;
+        }
+        let too_long = self.is_too_long(size, reader, conn).then_some(TOO_LONG);
+        if let Some(reason) = too_long.or(transaction.dropped_for()) {
+            return Admission::Refused(reason);
+        }
+        let has_grown = size.known_len >= self.admitted_len + STEP_BYTES
+            || size.arrived_len.abs_diff(self.arrived_len) >= STEP_BYTES;
+        // The driver asks for the first permit: it may want the request to wait for the log too.
+        // After a refusal here it asks again, with its client's waker.
+        if self.permit.is_none() || has_grown && !self.reserve(size, reader, limits, Waker::noop())
+        {
+            return Admission::Delayed;
+        }
+        Admission::Granted
+    }
+
+    /// True if no wait would give the request its memory.
+    fn is_too_long(&self, size: RequestSize, reader: &RequestReader, conn: &ConnState) -> bool {
+        let memory = &conn.server_info.limits.working_memory;
+        // The received bytes are freed before the store makes its copy.
+        let peak = size.memory - size.known_len;
+        // Until its admission, earlier requests hold the memory that it will get.
+        let is_admitted = self.admitted_len > 0;
+        // An admitted request has the block for its bytes already.
+        let missing = if is_admitted { peak - size.known_len } else { peak };
+        if is_admitted && lacks_memory_for_copies(missing, reader, conn) {
+            return true;
+        }
+        // A shorter one is never refused, because it may be a deletion that frees the memory.
+        let bound = if is_admitted { memory.negligible_bytes() } else { memory.max_with_spare() };
+        // The pool takes the received bytes for those of another request, which would end.
+        let received = self.reserved_bytes().min(self.arrived_len);
+        peak > bound && !memory.fits_alone(missing + received)
+    }
+}
+
+/// True if the request is huge, and the process lacks the memory for its worst case. Apply
+/// cannot refuse a copy.
+fn lacks_memory_for_copies(missing: usize, reader: &RequestReader, conn: &ConnState) -> bool {
+    let memory = &conn.server_info.limits.working_memory;
+    let len = reader.announced_len();
+    if len <= memory.max() / HUGE_PARTS {
+        return false;
+    }
+    let is_eventual = conn.profile.consistency == Consistency::Eventual
+        || reader.word_count() > 0 && reader.request().is(0, "with");
+    let copies = if is_eventual { FURTHER_EVENTUAL_COPIES } else { FURTHER_COPIES };
+    // The allocator rounds each copy up.
+    !memory.may_overdraw(missing + copies * (len + len / 8))
+}
+
+impl Connection {
+    /// The incomplete request of a client that has all its replies. `None` if the node has reserved
+    /// working memory for it.
+    pub fn upload(&self) -> Option<Upload> {
+        let missing_len = self.reader.expected_len().saturating_sub(self.reader.len());
+        let arrived_len = self.transaction.queued_bytes() + self.reader.len();
+        let len = arrived_len + missing_len;
+        (!self.long.has_permit()).then_some(Upload { len, arrived_len })
+    }
+
+    /// The working memory that the received requests would reserve as one long request, or that a
+    /// request in flight has reserved.
+    pub(crate) fn request_estimate(&self) -> usize {
+        /// The shortest word in RESP is `$0\r\n\r\n`.
+        const WORD_LEN_MIN: usize = 6;
+        let unparsed_len = self.reader.len().saturating_sub(self.reader.announced_len());
+        let unparsed =
+            REQUEST_COPIES * unparsed_len + ARGUMENT_BYTES * (unparsed_len / WORD_LEN_MIN);
+        let received = RequestSize::of(&self.reader, &self.transaction).memory + unparsed;
+        received.max(self.long.reserved_bytes())
+    }
+
+    /// Reserves the memory for a long request. False if the request must wait for `waker`.
+    pub(crate) fn reserve_request(&mut self, waker: &Waker) -> bool {
+        let size = RequestSize::of(&self.reader, &self.transaction);
+        self.long.reserve(size, &mut self.reader, &self.state.server_info.limits, waker)
+    }
+
+    /// Refuses a long request, because it has waited too long.
+    pub(crate) fn give_up_request(&mut self) {
+        self.drop_request(IN_USE);
+    }
+
+    /// Lets the first request in the input wait for the memory to decode it, or refuses it.
+    #[cold]
+    pub(super) fn await_decoding(&mut self, len: usize) -> Taken {
+        // The runs before it may hold that memory.
+        if self.runs.owes_replies() {
+            return Taken::NotYet;
+        }
+        let memory = &self.state.server_info.limits.working_memory;
+        if self.long.decoding.take_if(|wait| wait.is_overdue).is_some() {
+            return self.refuse_request(len, Reply::error(memory.name_holder(IN_USE)));
+        }
+        let shortage = Shortage::after_attempt(memory, memory.free());
+        self.long.decoding.get_or_insert_default().shortage = Some(shortage);
+        self.long.is_possible = true;
+        // An open transaction may still grow, so it keeps its place.
+        if let Some(permit) = self.long.permit.as_mut().filter(|_| !self.transaction.is_open()) {
+            permit.step_aside();
+        }
+        Taken::NotYet
+    }
+
+    /// Runs before the connection launches its run, or reads on. A refused request is dropped here.
+    #[cold]
+    pub(super) fn admit_long_request(&mut self) -> Admission {
+        // Without a new shortage, the latest attempt has ended its request.
+        self.long.decoding.take_if(|wait| wait.shortage.is_none());
+        if self.long.decoding.is_some() {
+            return Admission::Delayed;
+        }
+        self.reader.release();
+        if !self.runs.current().is_empty() {
+            self.long.launch(&mut self.reader);
+            return Admission::Granted;
+        }
+        let admission = self.long.admit(&mut self.reader, &self.transaction, &self.state);
+        if let Admission::Refused(reason) = admission {
+            self.drop_request(reason);
+        }
+        admission
+    }
+
+    /// Frees the transaction and the incomplete request. The rest of them is read and dropped.
+    fn drop_request(&mut self, reason: &'static str) {
+        self.long.release();
+        // A short request after MULTI may be EXEC itself, which must end the transaction.
+        let is_short = self.transaction.is_open() && self.reader.announced_len() < STEP_BYTES;
+        self.transaction.drop_queued(reason);
+        if !is_short && let Some((parsed_len, rest)) = self.reader.rest() {
+            let memory = &self.state.server_info.limits.working_memory;
+            let text = if reason == IN_USE { memory.name_holder(reason) } else { reason.into() };
+            self.skip_request(parsed_len, rest, Reply::error(text));
+        }
+    }
+}

@@ -1,0 +1,239 @@
+//! Turns the requests in a connection's input into runs.
+//!
+//! Each complete request ends in one of three ways: it joins the open run, it is answered at once,
+//! or it stays in the input until the earlier requests have their replies. When no further request
+//! can join, the run is launched.
+//!
+//! | module | job |
+//! |---|---|
+//! | `node_state` | copies the state of the node that the requests depend on |
+//! | `dispatch` | admits one request, and hands it to the code for its kind |
+//! | `router` | chooses the route of a store command |
+//! | `exec`, `scripts`, `messages` | add an EXEC, a script or a PUBLISH to the run |
+//! | `tracking` | takes a CLIENT TRACKING among requests in flight |
+//! | `redirect` | answers MOVED to a slot-aware client |
+//! | `index_check` | checks the index before some writes of search |
+//! | `long_request` | reserves working memory before a long request is read |
+//! | `ahead` | launches further runs while the oldest run waits |
+//! | `counting` | counts and times the commands for the statistics |
+
+mod ahead;
+mod counting;
+mod dispatch;
+mod exec;
+pub mod index_check;
+pub mod long_request;
+mod messages;
+mod node_state;
+mod redirect;
+pub mod router;
+mod scripts;
+mod tracking;
+
+use std::mem;
+
+use nodesync_commands::table::{Reply, ReplyShape};
+use nodesync_protocol::NodeRequest;
+use nodesync_protocol::admission::too_long;
+use nodesync_protocol::framing::resp::{Rest, TooLong};
+
+use self::long_request::Admission;
+use super::input::BadFrame;
+use super::replies::WriteResults;
+use super::waits::Wait;
+use super::{AnswerUse, Connection, Next};
+
+/// What happened to the first request in the input.
+enum Taken {
+    /// The request is answered, or has joined the run.
+    Done,
+    /// The request stays in the input: it is incomplete, or waits for the run before it.
+    NotYet,
+    /// The request needs an answer of the node.
+    Ask(NodeRequest),
+}
+
+impl Connection {
+    /// Takes the requests of an idle connection, until it has a new wait or a task for the front
+    /// end. `None` if it has a new wait.
+    pub(super) fn launch_next(&mut self) -> Option<Next> {
+        if self.responder.resume(&mut self.runs, &mut self.transaction, &mut self.state) {
+            return Some(Next::Flush);
+        }
+        if self.responder.has_question()
+            && let Some((request, shape)) = self.responder.take_question()
+        {
+            self.answer_use = AnswerUse::Reply(shape);
+            return self.begin_wait(Wait::NodeRequest(Box::new(request)));
+        }
+        self.settle();
+        if self.runs.has_others() && self.run().is_empty() {
+            self.advance();
+            return self.launch_next();
+        }
+        self.state.follow_users();
+        loop {
+            // Delay the client before the reply is written, so that each guess of a password costs
+            // this time.
+            if mem::take(&mut self.state.owes_delay) {
+                return self.begin_wait(Wait::WrongPassword);
+            }
+            // DEBUG SLEEP
+            if let Some(pause) = self.state.pause.take() {
+                self.add_time(pause);
+                return Some(Next::Delay(pause));
+            }
+            // After QUIT or a protocol error: answer the earlier requests, and drop the later ones.
+            if self.run().is_empty() && self.state.closing {
+                self.reader.clear();
+                return Some(Next::Close);
+            }
+            // Back pressure: make no more output before the client has read some of it.
+            if self.responder.writer().is_full() {
+                return Some(Next::Flush);
+            }
+            // The run was launched early, or only a part of it has been answered.
+            if !self.run().phase.is_open() {
+                return self.launch();
+            }
+            // Without pipelines, every other call finds no bytes.
+            if self.reader.is_empty() && !self.reader.is_skipping() {
+                return self.launch();
+            }
+            match self.take_request() {
+                // A request that has joined the run has changed nothing that is checked above.
+                Taken::Done if self.run().has_commands() && self.reader.is_empty() => {
+                    return self.launch();
+                }
+                Taken::Done => {}
+                // No further request can join the run.
+                Taken::NotYet => return self.launch(),
+                Taken::Ask(request) => {
+                    // A long transaction still needs its permit after a check.
+                    if matches!(self.answer_use, AnswerUse::Reply(_)) {
+                        self.long.release();
+                    }
+                    return self.begin_wait(Wait::NodeRequest(Box::new(request)));
+                }
+            }
+        }
+    }
+
+    /// Launches the oldest run. Without a run, the connection needs more bytes.
+    #[inline]
+    fn launch(&mut self) -> Option<Next> {
+        if self.long.is_possible(&self.reader) {
+            match self.admit_long_request() {
+                Admission::Granted => {}
+                Admission::Delayed => return self.begin_wait(Wait::Memory),
+                Admission::Refused(_) => return Some(Next::Flush),
+            }
+        }
+        if self.run().is_empty() {
+            if let Some(pause) = self.reader.take_pause() {
+                return Some(Next::ReadFor(pause));
+            }
+            self.has_found_level = None;
+            return Some(if self.reader.has_ended() { Next::Close } else { Next::Read });
+        }
+        if !self.run().phase.is_early() {
+            self.runs.current_mut().launch(self.state.node.clock);
+        }
+        self.begin_wait(Wait::Launched)
+    }
+
+    /// Makes the next run the oldest, and answers the requests before its first command.
+    #[inline(never)]
+    fn advance(&mut self) {
+        self.save_requests();
+        let Connection { responder, runs, transaction, state: conn, .. } = self;
+        runs.advance(&mut conn.calls);
+        let run = runs.current_mut();
+        if run.phase.is_open() && run.messages > 0 && !run.needs_majority() {
+            run.bypass_log();
+        }
+        responder.write_replies(WriteResults::default(), runs, transaction, conn);
+    }
+
+    /// Takes the first request in the input.
+    fn take_request(&mut self) -> Taken {
+        if self.reader.is_skipping() {
+            return self.drop_refused();
+        }
+        let is_mixed = self.runs.current().is_mixed() || self.runs.has_others();
+        if is_mixed && (self.runs.current().is_closed() || self.runs.expects_long_replies()) {
+            return Taken::NotYet;
+        }
+        let len = match self.reader.frame(&mut self.state) {
+            Ok(Some(len)) => len,
+            Ok(None) => return Taken::NotYet,
+            // Replies keep the order of the requests. That includes the reply to a protocol error.
+            Err(_) if self.runs.owes_replies() => return Taken::NotYet,
+            Err(BadFrame::TooLong(word)) => return self.refuse_long(word),
+            Err(BadFrame::Unbalanced(len)) => {
+                let text = "ERR unbalanced quotes: close the quote, and put a blank after it";
+                return self.refuse_request(len, Reply::error(text));
+            }
+            Err(BadFrame::Last(reply)) => {
+                self.close_after(reply);
+                return Taken::Done;
+            }
+        };
+        if self.reader.word_count() == 0 {
+            self.consume(len);
+            return Taken::Done;
+        }
+        if is_mixed && exec::awaits_database(&self.reader, &self.state) {
+            return Taken::NotYet;
+        }
+        if self.state.node.foreign_slots.is_some()
+            && let Some(moved) =
+                redirect::moved(self.reader.request(), &self.transaction, &self.runs, &self.state)
+        {
+            return self.reply_now(len, None, Ok(moved));
+        }
+        self.execute(len)
+    }
+
+    /// Closes the connection after this reply.
+    pub(super) fn close_after(&mut self, last_reply: Option<Reply>) {
+        if let Some(reply) = last_reply {
+            self.responder.put(ReplyShape::Plain, reply, &mut self.state);
+        }
+        self.state.closing = true;
+    }
+
+    /// Refuses the first request in the input because of this word. The reply follows once the rest
+    /// of the request has come.
+    fn refuse_long(&mut self, word: TooLong) -> Taken {
+        let reply = too_long(self.reader.request(), word, self.limits());
+        self.transaction.spoil();
+        self.skip_request(word.at, Rest::new(word), reply);
+        Taken::Done
+    }
+
+    /// Refuses an incomplete request, of which `parsed_len` bytes are parsed.
+    fn skip_request(&mut self, parsed_len: usize, rest: Rest, reply: Reply) {
+        self.transaction.note_skipped(self.reader.request());
+        self.note_call(None);
+        self.consume(parsed_len);
+        self.reader.refuse(rest, reply);
+    }
+
+    /// Drops the part of a refused request that has come. At its end, sends the reply.
+    fn drop_refused(&mut self) -> Taken {
+        match self.reader.skip_refused() {
+            Ok(Some(reply)) => self.responder.put(ReplyShape::Plain, reply, &mut self.state),
+            Ok(None) => return Taken::NotYet,
+            Err(last_reply) => self.close_after(Some(last_reply)),
+        }
+        Taken::Done
+    }
+
+    /// Removes the first request from the input.
+    #[inline(always)]
+    pub(super) fn consume(&mut self, len: usize) {
+        self.reader.consume(len, self.state.profile.protocol);
+        self.state.calls.consume(len);
+    }
+}

@@ -1,0 +1,69 @@
+//! Whether a request is admitted, and which route it takes, depends on the state of the node: its
+//! feature level, its free memory, its groups. The connection copies that state once before it
+//! parses requests, so that the commands need no access to the node.
+
+use std::mem;
+
+use nodesync_base::types::groups::SlotSet;
+use nodesync_base::types::{Consistency, Index};
+
+use crate::connection::Connection;
+use crate::node_view::{NodeView, is_level_awaited, layout_revision};
+
+impl Connection {
+    /// Calls a function that takes requests, with the present state of the node.
+    #[inline]
+    pub(crate) fn parse<T>(
+        &mut self,
+        view: &impl NodeView,
+        take_requests: impl FnOnce(&mut Connection) -> T,
+    ) -> T {
+        // As in Redis, a message that waits already precedes the replies to further requests.
+        if view.pushed_bytes() > 0 && self.is_before_requests() {
+            self.take_pushes(view, Index::MAX);
+        }
+        let node = &mut self.state.node;
+        node.growth_refusal = view.growth_refusal();
+        // In this order: a wait that has just ended must not be paired with the level before it.
+        node.is_level_pending = is_level_awaited(view);
+        node.level = view.level();
+        if !node.level.rules().has_databases {
+            node.has_restored_databases =
+                view.store().is_some_and(|store| store.published.has_other_databases());
+        }
+        let has_groups = layout_revision(view) > 0;
+        node.has_groups = has_groups;
+        node.refuses_writes = view.store().is_some_and(|store| store.following.refuses_writes());
+        node.is_at_standby = view.is_standby();
+        node.clock = view.clock();
+        node.is_monitored = view.is_monitored();
+        self.state.set_counts_keys(view.counts_keys());
+        let profile = self.profile();
+        if has_groups && (profile.is_slot_aware() || profile.consistency == Consistency::Eventual) {
+            self.note_foreign_slots(view);
+        }
+        let before = self.state.refused_for_memory();
+        let taken = take_requests(self);
+        let refused = self.state.refused_for_memory() - before;
+        if refused > 0 {
+            view.count_refused_for_memory(refused);
+        }
+        taken
+    }
+
+    /// Notes which slots other groups own.
+    #[cold]
+    fn note_foreign_slots(&mut self, view: &impl NodeView) {
+        let Some(store) = view.store() else { return };
+        let revision = store.layout_revision();
+        if mem::replace(&mut self.redirects_revision, revision) != revision
+            && let Some(layout) = store.layout()
+        {
+            // The source of arriving slots may send clients here already: they must not go back.
+            let arriving =
+                layout.arriving.map(|arrival| SlotSet::of(arrival.slots)).unwrap_or_default();
+            let foreign = SlotSet::new(true).without(&layout.held().or(&arriving));
+            self.state.node.foreign_slots = Some(foreign);
+        }
+    }
+}

@@ -1,0 +1,38 @@
+//! MOVED, by which a slot-aware client learns that slots have moved. No other client gets it.
+
+use nodesync_base::types::groups::key_slot;
+use nodesync_commands::table::{Args, ReplyShape};
+use nodesync_protocol::admission::{Call, admit};
+use nodesync_protocol::command::{NodeRequest, Response};
+use nodesync_protocol::connection::state::ConnState;
+use nodesync_protocol::server::shard::ShardQuery;
+
+use crate::connection::runs::RunQueue;
+use crate::connection::transaction::Transaction;
+
+/// The response to a request whose client should ask another group.
+#[cold]
+pub(crate) fn moved(
+    request: Args<'_>,
+    transaction: &Transaction,
+    runs: &RunQueue,
+    conn: &ConnState,
+) -> Option<Response> {
+    // A transaction and its watches belong to this connection.
+    let is_bound =
+        transaction.is_open() || transaction.watches() || runs.has_watch(transaction.epoch());
+    if is_bound || !conn.profile.is_slot_aware() {
+        return None;
+    }
+    let Call { spec, args, .. } = admit(conn, request).ok()?;
+    // Every node has all shard channels.
+    if spec.names_channels() || spec.name == "watch" {
+        return None;
+    }
+    let mut slots = spec.key_words(args, args.count()).map(|(at, _)| key_slot(args.at(at)));
+    let first = slots.next()?;
+    // Keys of several slots have no single owner, so this node forwards the command.
+    let is_foreign = conn.node.foreign_slots.as_ref()?.get(first);
+    (is_foreign && slots.all(|slot| slot == first))
+        .then_some(Response::Ask(NodeRequest::Shard(ShardQuery::Moved(first)), ReplyShape::Plain))
+}

@@ -1,0 +1,103 @@
+//! The part of a session that gathers scripts into a [`Job`], and writes the replies of the job.
+
+use nodesync_base::types::{Consistency, NodeId, Outcome};
+use nodesync_commands::table::Reply;
+use nodesync_protocol::command::{CommandSpec, Step};
+use nodesync_protocol::script_calls::job::{Job, JobEnd};
+use nodesync_protocol::server::audit::AuditEvent;
+
+use super::Taken;
+use super::router::may_piggyback;
+use crate::connection::Connection;
+use crate::connection::replies::WriteResults;
+use crate::connection::runs::run::Route;
+
+const OVERDUE: &str = "TRYAGAIN other scripts, or writes to its keys, have kept the script from \
+                       running: the command was not done";
+
+impl Connection {
+    /// Adds the first request in the input, which is about scripts, to the run.
+    pub(super) fn join_script(
+        &mut self,
+        len: usize,
+        spec: &'static CommandSpec,
+        step: Result<Step, Reply>,
+    ) -> Taken {
+        let step =
+            match step.and_then(|step| step.admitted(self.state.profile.database, &self.state)) {
+                Ok(step) => step,
+                Err(reply) => return self.reply_now(len, Some(spec), Err(reply)),
+            };
+        let may_be_stale = self.state.profile.is_readonly
+            || self.state.profile.consistency == Consistency::Eventual;
+        let log_route = Route::through_log(&self.state);
+        let (route, piggybacked) = match &step {
+            _ if !may_be_stale || !step.is_read_only() => (log_route, None),
+            Step::Run(call) if may_piggyback(len, &self.runs, &self.state) => {
+                (log_route, Some(call.clone()))
+            }
+            _ => (Route::ReadLocal, None),
+        };
+        let must_wait = self.runs.current().has_commands() && self.runs.expects_long_replies();
+        if must_wait || !self.runs.current_mut().push_step(step, route, len, &self.state) {
+            return Taken::NotYet;
+        }
+        if let Some(call) = piggybacked {
+            self.runs.current_mut().note_piggybacked_call(call, len, &self.state);
+        }
+        let taken = self.joined(len, spec);
+        self.state.calls.run.script_at = self.state.calls.run.shown.len();
+        taken
+    }
+
+    /// The oldest run, which has scripts, as a job.
+    pub(crate) fn take_job(&mut self) -> Job {
+        self.runs.current_mut().fill_in_states();
+        self.job_of(0).expect("the run has scripts")
+    }
+
+    /// The run at this position as a job, even if it has no script. `None` for a scan, for a batch
+    /// that was too long to keep, and while another job has its scripts.
+    pub(crate) fn job_of(&mut self, at: usize) -> Option<Job> {
+        self.runs.job_of(at, self.long.reserved_bytes(), &self.state)
+    }
+
+    /// Writes the replies of a job that has ended. `leader` is the current leader, if known.
+    pub(crate) fn finish_job(&mut self, end: JobEnd, leader: Option<NodeId>) {
+        let (mut outcomes, mut replies) = match end {
+            JobEnd::Done { replies, outcomes, rest, shown, audited, .. } => {
+                audited.into_iter().for_each(AuditEvent::record);
+                if self.state.node.is_monitored {
+                    let calls = &mut self.state.calls.run;
+                    let later = calls.shown.split_off(calls.script_at.min(calls.shown.len()));
+                    calls.shown.extend(shown);
+                    calls.shown.extend(later);
+                }
+                if self.runs.current().scripts.watched.is_some() {
+                    if let Some(error) =
+                        self.runs.current_mut().transactions[0].take_replies(replies)
+                    {
+                        return self.refuse_with(error);
+                    }
+                    (vec![Outcome::All(Vec::new())], Vec::new())
+                } else {
+                    self.runs.current_mut().put_steps_back(rest);
+                    (outcomes, replies)
+                }
+            }
+            JobEnd::Returned(job) => {
+                self.become_idle();
+                return self.runs.current_mut().put_steps_back(job.steps);
+            }
+            JobEnd::Discarded => (vec![Outcome::Nil], Vec::new()),
+            JobEnd::Failed(failure) => return self.refuse_with(Reply::of_failure(failure)),
+            JobEnd::Elsewhere(_) | JobEnd::Forwarded(_) => unreachable!("no end for a client"),
+            JobEnd::Overdue => return self.refuse_with(Reply::error(OVERDUE)),
+            JobEnd::Unserved(unserved) => return self.finish_write(Err(unserved), None),
+        };
+        let end = self.runs.current_mut().spare(&mut outcomes, &mut replies);
+        let outcomes = outcomes.into_iter();
+        let replies = replies.into_iter();
+        self.take_results(WriteResults { end, outcomes, replies, by: leader });
+    }
+}

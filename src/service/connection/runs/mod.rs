@@ -1,0 +1,273 @@
+//! The runs of a connection: its requests that have no reply yet, in their order.
+
+pub mod deferred;
+pub mod in_flight;
+pub mod phase;
+pub mod reply_sizes;
+pub mod run;
+
+use std::collections::VecDeque;
+use std::{iter, mem};
+
+use nodesync_base::types::{Key, KeyState};
+use nodesync_commands::Watch;
+use nodesync_protocol::connection::calls::Calls;
+use nodesync_protocol::connection::state::ConnState;
+use nodesync_protocol::script_calls::caller::Caller;
+use nodesync_protocol::script_calls::job::Job;
+
+use self::in_flight::Chain;
+use self::reply_sizes::{REPLY_BYTES_MAX, ValueSize, reply_bytes};
+use self::run::{Route, Run};
+use crate::batching::LONG_BATCH_BYTES;
+
+/// The capacity for further runs that an idle connection keeps.
+const KEPT_RUNS: usize = 4;
+
+/// The runs of a connection. Requests join the *current* run, and replies come from it.
+///
+/// Invariants:
+/// - The current run is the oldest, except between [`RunQueue::enter_newest`] and
+///   [`RunQueue::return_to_oldest`].
+/// - Only the newest run may be open, and only the current one may be empty.
+#[derive(Default)]
+pub(crate) struct RunQueue {
+    /// It lies outside of `others`, so a connection without a pipeline allocates no queue.
+    current: Run,
+    /// The other runs, oldest first.
+    others: VecDeque<Run>,
+    /// The expected length of the replies to the runs before the current one.
+    earlier_reply_bytes: u64,
+    value_size: Option<ValueSize>,
+    /// The number of jobs so far.
+    jobs: u64,
+    /// The number of runs without a script that have become jobs since the latest script.
+    pub plain_jobs: usize,
+    chain: Chain,
+}
+
+impl RunQueue {
+    /// An empty queue with the [lasting state](RunQueue::lasting_state) of another one.
+    pub fn resumed(value_size: Option<ValueSize>, jobs: u64) -> RunQueue {
+        RunQueue { value_size, jobs, ..RunQueue::default() }
+    }
+
+    /// The source of sizes, and the number of jobs so far.
+    pub fn lasting_state(&self) -> (Option<ValueSize>, u64) {
+        (self.value_size.clone(), self.jobs)
+    }
+
+    #[inline]
+    pub fn current(&self) -> &Run {
+        &self.current
+    }
+
+    #[inline]
+    pub fn current_mut(&mut self) -> &mut Run {
+        &mut self.current
+    }
+
+    /// The run at this position. The current one is at 0.
+    pub fn at(&self, at: usize) -> &Run {
+        if at == 0 { &self.current } else { &self.others[at - 1] }
+    }
+
+    pub fn at_mut(&mut self, at: usize) -> &mut Run {
+        if at == 0 { &mut self.current } else { &mut self.others[at - 1] }
+    }
+
+    /// All runs, the current one first.
+    pub fn iter(&self) -> impl Iterator<Item = &Run> {
+        iter::once(&self.current).chain(&self.others)
+    }
+
+    pub fn iter_mut(&mut self) -> impl Iterator<Item = &mut Run> {
+        iter::once(&mut self.current).chain(&mut self.others)
+    }
+
+    /// All runs but the current one.
+    pub fn others(&self) -> impl ExactSizeIterator<Item = &Run> {
+        self.others.iter()
+    }
+
+    #[inline]
+    pub fn has_others(&self) -> bool {
+        !self.others.is_empty()
+    }
+
+    /// True if a run after the oldest one still takes requests.
+    #[inline]
+    pub fn has_open_ahead(&self) -> bool {
+        self.others.back().is_some_and(|run| run.phase.is_open())
+    }
+
+    /// The number of launched runs after the oldest one.
+    #[inline]
+    pub fn launched_ahead(&self) -> usize {
+        self.others.len() - usize::from(self.has_open_ahead())
+    }
+
+    /// Lets further requests join an open run after all launched ones.
+    pub fn enter_newest(&mut self, calls: &mut Calls) {
+        debug_assert!(!self.current.phase.is_open(), "only the newest run may be open");
+        let open = if self.has_open_ahead() { self.others.pop_back() } else { None };
+        let oldest = self.switch_to(open.unwrap_or_default(), calls);
+        self.others.push_front(oldest);
+        self.earlier_reply_bytes = self.others.iter().map(|run| run.reply_bytes).sum();
+    }
+
+    /// Makes the oldest run the current one again.
+    pub fn return_to_oldest(&mut self, calls: &mut Calls) {
+        let oldest = self.others.pop_front().expect("`enter_newest` has put it there");
+        let newest = self.switch_to(oldest, calls);
+        if !newest.is_empty() {
+            self.others.push_back(newest);
+        }
+        self.earlier_reply_bytes = 0;
+    }
+
+    /// Drops the oldest run, if another one follows.
+    pub fn advance(&mut self, calls: &mut Calls) {
+        debug_assert!(self.current.is_empty(), "a run leaves only after its last reply");
+        let Some(next) = self.others.pop_front() else { return };
+        if self.others.is_empty() {
+            self.others.shrink_to(KEPT_RUNS);
+        }
+        self.switch_to(next, calls);
+    }
+
+    /// Replaces the current run, whose statistics lie in `calls`. Returns the former run.
+    fn switch_to(&mut self, mut run: Run, calls: &mut Calls) -> Run {
+        self.current.calls = mem::replace(&mut calls.run, mem::take(&mut run.calls));
+        // These are the bytes of requests that belong to no run.
+        calls.take_bytes();
+        mem::replace(&mut self.current, run)
+    }
+
+    /// True if an earlier request has no reply yet.
+    #[inline]
+    pub fn owes_replies(&self) -> bool {
+        !self.current.is_empty() || self.has_others()
+    }
+
+    /// True if the session has yet to send a message, which a carried one would overtake.
+    pub fn owes_message(&self) -> bool {
+        self.iter().any(Run::has_publications)
+    }
+
+    /// True if a request of `len` bytes can share the commit of an unanswered write.
+    pub fn may_follow_write(&self, route: Route, len: usize) -> bool {
+        let carries =
+            |run: &Run| run.route() == route && run.needs_majority() && run.writes_end() > 0;
+        (!self.current.has_commands() || self.current.route() == route)
+            && len < LONG_BATCH_BYTES
+            && self.iter().any(carries)
+    }
+
+    /// True if a WATCH for the transaction of this epoch is in flight.
+    pub fn has_watch(&self, epoch: u64) -> bool {
+        self.iter().any(|run| run.watches.last().is_some_and(|watch| watch.epoch == epoch))
+    }
+
+    /// The keys of those WATCHes that EXEC must check. `None` if it must wait for their answers.
+    /// `stays_together`: EXEC joins the current run, and goes to the same log.
+    pub fn pending_states(&self, epoch: u64, stays_together: bool) -> Option<Vec<(Key, KeyState)>> {
+        let mut pending = Vec::new();
+        // A WATCH right before its EXEC in the same run needs no check: it can take effect at the
+        // moment of the transaction, even if that is sent again.
+        let mut next = stays_together.then(|| self.current.len());
+        for run in self.iter() {
+            for watch in run.watches.iter().rev().take_while(|watch| watch.epoch == epoch) {
+                if next == Some(watch.position + 1) {
+                    next = Some(watch.position);
+                    continue;
+                }
+                let Watch { keys, id } = watch.command()?;
+                for (key, nth) in keys.into_iter().zip(0..) {
+                    pending.push((Key::from(key), KeyState::Pending(id?, nth)));
+                }
+            }
+            next = None;
+        }
+        Some(pending)
+    }
+
+    /// True once a run has been a job.
+    pub fn has_had_jobs(&self) -> bool {
+        self.jobs > 0
+    }
+
+    /// The run at this position as a job, whose request holds `request_bytes` of working memory.
+    /// `None` if the run has neither steps nor commands to give.
+    pub fn job_of(&mut self, at: usize, request_bytes: usize, conn: &ConnState) -> Option<Job> {
+        let follows_message = self.iter().take(at).any(|run| run.next_publication().is_some());
+        self.jobs += 1;
+        let caller = Caller::new(conn, self.jobs);
+        let run = self.at_mut(at);
+        if run.steps().is_empty() && (run.has_scripts() || run.unanswered().is_empty()) {
+            return None;
+        }
+        let own_message = run.next_publication().filter(|at| *at < run.unanswered_shapes().len());
+        let job = Job::new(run.take_steps(), run.consistency(), caller);
+        Some(Job {
+            is_transaction: run.scripts.watched.is_some(),
+            watched: run.scripts.watched.clone().unwrap_or_default(),
+            tracks_keys: run.scripts.tracks_keys,
+            request_bytes,
+            publish_barrier: if follows_message { Some(0) } else { own_message },
+            ..job
+        })
+    }
+
+    /// Sets the source of the sizes for [`RunQueue::expects_long_replies`].
+    pub fn set_sizes(&mut self, value_size: ValueSize) {
+        self.value_size = Some(value_size);
+    }
+
+    /// True if the next request must wait for the replies so far. Updates the run's estimate.
+    #[inline(never)]
+    pub fn expects_long_replies(&mut self) -> bool {
+        let Some(value_size) = &self.value_size else { return false };
+        let more = reply_bytes(self.current.take_unestimated(), value_size);
+        self.current.reply_bytes += more;
+        self.current.reply_bytes + self.earlier_reply_bytes >= REPLY_BYTES_MAX
+    }
+
+    /// The memory of the runs after the oldest one.
+    #[inline]
+    pub fn later_bytes(&self) -> usize {
+        if self.others.is_empty() {
+            return 0;
+        }
+        let bytes = |it: &Run| size_of::<Run>() + it.own_bytes() + it.calls.own_bytes();
+        self.others.iter().map(bytes).sum()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::phase::Phase;
+    use super::*;
+    use crate::connection::runs::deferred::Deferred;
+    use nodesync_protocol::framing::push::Push;
+
+    #[test]
+    fn requests_join_the_newest_run_until_it_is_launched() {
+        let mut runs = RunQueue::default();
+        let calls = &mut Calls::default();
+        runs.current_mut().phase = Phase::Launched;
+        runs.enter_newest(calls);
+        runs.return_to_oldest(calls);
+        assert!(!runs.has_others(), "an empty run is dropped");
+
+        for phase in [Phase::Open, Phase::Unsent, Phase::Open] {
+            runs.enter_newest(calls);
+            runs.current_mut().defer(Deferred::push(&Push::invalidation(None)));
+            runs.current_mut().phase = phase;
+            runs.return_to_oldest(calls);
+        }
+        assert_eq!(runs.launched_ahead(), 1);
+        runs.advance(calls);
+        assert_eq!(Vec::from_iter(runs.iter().map(|run| run.deferred.len())), [2, 1]);
+    }
+}

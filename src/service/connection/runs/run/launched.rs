@@ -1,0 +1,252 @@
+//! A run after its launch: what its commands need from the node, the forms in which they leave the
+//! connection, and the cursor that pairs each outcome with its command.
+
+use bytes::Bytes;
+use nodesync_base::clock::Now;
+use nodesync_base::codec::Reader;
+use nodesync_base::types::{Key, Outcome, UnixTime, Write};
+use nodesync_commands::table::ReplyShape;
+use nodesync_commands::{Command, Get, Set, Type, Watch};
+use nodesync_protocol::framing::input::KEEP_BYTES;
+
+use super::{BlindWrites, Route, Run};
+use crate::batching::LONG_BATCH_BYTES;
+use crate::connection::runs::phase::Phase;
+use crate::node_view::RunKind;
+
+/// Encoded reads up to this length name only a few keys.
+const SHORT_READS_BYTES: usize = 128;
+
+/// The position of the next read in its run. [`Run::pass_read`] moves on to the read after it.
+#[derive(Clone, Copy)]
+pub(crate) struct ReadCursor {
+    shape: ReplyShape,
+    encoded_end: usize,
+}
+
+impl Run {
+    /// The shapes of the replies that the driver has yet to bring.
+    pub(crate) fn unanswered_shapes(&self) -> &[ReplyShape] {
+        self.shapes.get(self.answered..self.end()).unwrap_or_default()
+    }
+
+    /// The store commands among them, encoded.
+    pub(crate) fn unanswered(&self) -> &[u8] {
+        let end = self.section.as_ref().map_or(self.encoded.len(), |it| it.encoded_end);
+        self.encoded.get(self.at..end).unwrap_or_default()
+    }
+
+    /// The number of launched commands. Each needs one outcome or one reply.
+    #[inline]
+    pub(crate) fn command_count(&self) -> usize {
+        self.end().saturating_sub(self.answered)
+    }
+
+    /// True if the launched commands are those that an earlier answer has left.
+    #[inline]
+    pub(crate) fn is_rest(&self) -> bool {
+        matches!(self.phase, Phase::Rest)
+    }
+
+    #[inline]
+    pub(crate) fn kind(&self) -> RunKind {
+        self.kind
+    }
+
+    /// True if a command may have to read a long value.
+    #[inline]
+    pub(crate) fn may_take_long(&self) -> bool {
+        self.may_take_long
+    }
+
+    /// True if the launched commands can be a write batch. Scripts and scans cannot, and neither
+    /// can a batch that was too long to keep.
+    pub(crate) fn is_batch(&self) -> bool {
+        !self.has_scripts() && !self.unanswered().is_empty()
+    }
+
+    /// True if the launched reads are too few to be prefetched by themselves.
+    #[inline]
+    pub(crate) fn has_short_reads(&self) -> bool {
+        self.unanswered().len() <= SHORT_READS_BYTES
+    }
+
+    /// Closes the run, or launches its rest, and decides what the commands need from the node.
+    #[inline(always)]
+    pub(crate) fn launch(&mut self, clock: UnixTime) {
+        self.phase = if self.phase.is_open() { Phase::Launched } else { Phase::Rest };
+        self.kind = match self.route {
+            _ if self.has_scripts() || self.may_split() => self.launch_mixed(clock),
+            Route::Strong if self.writes_end <= self.answered => RunKind::Read,
+            Route::ReadLocal => RunKind::LocalRead,
+            Route::Stamp if self.answered == 0 => RunKind::Stamp,
+            // The rest of any run with a write goes through the log, as after a job's early end.
+            Route::Strong | Route::Update | Route::Stamp => RunKind::Write,
+        };
+    }
+
+    /// Launches the run behind earlier runs. With `needs_log` it is a write, even if it only
+    /// carries messages.
+    pub(crate) fn launch_early(&mut self, needs_log: bool, now: Now, clock: UnixTime) {
+        if needs_log {
+            self.kind = RunKind::Write;
+        } else {
+            self.launch(clock);
+        }
+        self.phase = Phase::Unsent;
+        self.launched_early_at = Some(now);
+    }
+
+    /// The unanswered reads for another group. It must not send a value whose type is wanted.
+    pub(crate) fn for_other_group(&self) -> Vec<u8> {
+        if let Some(encoded) = &self.unlogged {
+            return encoded.clone();
+        }
+        let mut encoded = Vec::new();
+        for read in self.reads() {
+            match read {
+                Command::Watch(watch) => Command::Watch(Watch { id: None, ..watch }),
+                read => read,
+            }
+            .encode(&mut encoded);
+        }
+        encoded
+    }
+
+    /// The next unanswered reads, also one that stays out of the log. TYPE has the form that needs
+    /// no value.
+    pub(crate) fn reads(&self) -> impl Iterator<Item = Command<'_>> {
+        let commands = Command::decode_all(self.unanswered()).flatten();
+        let logged = commands.zip(&self.shapes[self.answered..]).map_while(|shaped| match shaped {
+            (Command::Get(Get { key }), ReplyShape::Kind) => Some(Command::Type(Type { key })),
+            // The session sends these messages by itself, and then asks again.
+            (_, ReplyShape::Exec) => None,
+            (command, _) => Some(command),
+        });
+        self.unlogged().into_iter().chain(logged)
+    }
+
+    /// The commands as one write batch. With `keep`, the run can still read them afterwards.
+    #[inline]
+    pub(crate) fn take_batch(&mut self, keep: bool) -> Bytes {
+        // These runs may need their commands again.
+        let was_early = self.launched_early_at.is_some() && !self.is_rest();
+        if was_early || self.answered > 0 || self.has_scripts() || self.may_split() {
+            return Bytes::copy_from_slice(self.unanswered());
+        }
+        // Copy a small batch: then the log holds exactly its bytes, and the next run reuses the
+        // buffer. Give a large buffer away, and a long one that has no spare capacity.
+        let len = self.encoded.len();
+        if keep || len < LONG_BATCH_BYTES {
+            return Bytes::copy_from_slice(&self.encoded);
+        }
+        if len > KEEP_BYTES || self.encoded.capacity() <= len + len / 8 {
+            self.encoded.shrink_to_fit();
+            return Bytes::from(std::mem::take(&mut self.encoded));
+        }
+        let batch = Bytes::copy_from_slice(&self.encoded);
+        // No limit counts the buffer of a client that waits for its answer, and many may wait.
+        if len > KEEP_BYTES / 4 {
+            self.encoded = Vec::new();
+        }
+        batch
+    }
+
+    /// Takes the writes to be stamped. With `keep`, the replies can name their keys.
+    pub(crate) fn take_writes(&mut self, keep: bool) -> Vec<Write> {
+        let BlindWrites { writes, commands, keys, .. } = &mut self.blind;
+        if keep && self.section.is_none() {
+            let mut at = 0;
+            for command in commands {
+                // Copy the key: a second reference would prevent stamping the write in place.
+                keys.push(Key::from(writes[at].key()));
+                at += command.writes;
+            }
+        }
+        std::mem::take(writes)
+    }
+
+    /// The outcomes of the commands of a stamped run. `existed` says for each write whether it has
+    /// deleted a key that existed.
+    pub(crate) fn stamped_outcomes(&self, mut existed: &[bool]) -> Vec<Outcome> {
+        let mut outcomes = Vec::with_capacity(self.blind.commands.len());
+        for command in &self.blind.commands {
+            let Some((own, others)) = existed.split_at_checked(command.writes) else {
+                break;
+            };
+            existed = others;
+            outcomes.push(if command.deletes {
+                Outcome::Integer(own.iter().filter(|&&existed| existed).count() as i64)
+            } else {
+                Outcome::Done
+            });
+        }
+        outcomes
+    }
+
+    /// The command of the run, if it stays out of the log.
+    pub(crate) fn unlogged(&self) -> Option<Command<'_>> {
+        let encoded = self.unlogged.as_ref()?;
+        Some(Command::decode(&mut Reader::new(encoded)).expect("the run has encoded it"))
+    }
+
+    /// The next command without a reply, and its shape. After [`Run::take_batch`], only if `keep`
+    /// was set.
+    #[inline(always)]
+    pub(crate) fn next_command(&mut self) -> Option<(Command<'_>, ReplyShape)> {
+        let shape = self.next_shape()?;
+        if self.unlogged.is_some() {
+            return self.unlogged().map(|command| (command, shape));
+        }
+        let mut reader = Reader::new(&self.encoded[self.at..]);
+        let command = Command::decode(&mut reader).expect("the run holds what was encoded");
+        self.at = self.encoded.len() - reader.rest().len();
+        Some((command, shape))
+    }
+
+    /// The next read, which stays unanswered until [`Run::pass_read`].
+    ///
+    /// # Panics
+    /// If all commands have their replies.
+    #[inline(always)]
+    pub(crate) fn next_read(&self) -> (Command<'_>, ReadCursor) {
+        let shape = self.shapes[self.answered];
+        let mut reader = Reader::new(self.unlogged.as_deref().unwrap_or(&self.encoded[self.at..]));
+        let command = Command::decode(&mut reader).expect("the run holds what was encoded");
+        // An unlogged read is alone, so `encoded` and the rest of its reader are both empty.
+        (command, ReadCursor { shape, encoded_end: self.encoded.len() - reader.rest().len() })
+    }
+
+    /// Counts the next read as answered, and returns the shape of its reply.
+    #[inline(always)]
+    pub(crate) fn pass_read(&mut self, cursor: ReadCursor) -> ReplyShape {
+        self.answered += 1;
+        self.at = cursor.encoded_end;
+        cursor.shape
+    }
+
+    /// The shape of the next reply. With `with_key`, also the key if the command is a SET.
+    pub(crate) fn next_write(&mut self, with_key: bool) -> Option<(ReplyShape, Option<&[u8]>)> {
+        // Only the line protocol shows the key. RESP need not decode the command again.
+        if !with_key || self.is_step_next() {
+            return self.next_shape().map(|shape| (shape, None));
+        }
+        if self.route == Route::Stamp {
+            let index = self.answered;
+            let shape = self.next_shape()?;
+            return Some((shape, self.blind.keys.get(index).map(|key| &key[..])));
+        }
+        let (command, shape) = self.next_command()?;
+        match command {
+            Command::Set(Set { key, .. }) => Some((shape, Some(key))),
+            _ => Some((shape, None)),
+        }
+    }
+
+    /// The shape of the next reply.
+    pub(crate) fn next_shape(&mut self) -> Option<ReplyShape> {
+        let shape = *self.shapes.get(self.answered)?;
+        self.answered += 1;
+        Some(shape)
+    }
+}

@@ -1,0 +1,89 @@
+//! Answered requests, read a second time from the receive buffer for SLOWLOG, MONITOR and HOTKEYS.
+//! So a session copies nothing for these while no client uses them.
+
+use std::time::Duration;
+
+use nodesync_commands::table::Args;
+use nodesync_protocol::command;
+use nodesync_protocol::connection::calls::{Calls, KeyUse};
+use nodesync_protocol::framing::resp::{Bounds, Parser};
+use nodesync_protocol::framing::{Protocol, inline, line};
+
+/// A longer key is counted under its first bytes. This bounds the memory of the node's tables.
+const NAME_BYTES_MAX: usize = 1 << 10;
+
+/// The requests have passed the limits already.
+const UNBOUNDED: Bounds = Bounds {
+    arguments_max: usize::MAX,
+    value_bytes_max: usize::MAX,
+    precedes_payload: |_| false,
+    request_bytes_max: usize::MAX,
+    complaint: "",
+    forgives: false,
+};
+
+/// Notes the keys of the settled `requests`, which have taken this long together.
+pub(crate) fn note_uses(calls: &mut Calls, requests: &[u8], protocol: Protocol, took: Duration) {
+    let mut count = 0;
+    for_each_request(requests, protocol, |_| count += 1);
+    let mut reply_lens = calls.reply_lens.drain(..);
+    for_each_request(requests, protocol, |request| {
+        let reply_len = reply_lens.next().unwrap_or(0);
+        calls.answered.uses.extend(key_use(request, took / count, reply_len));
+    });
+}
+
+/// The use by a request that has taken this long, and whose reply has this length.
+fn key_use(request: Args<'_>, took: Duration, reply_bytes: usize) -> Option<KeyUse> {
+    let args = command::without_mode(request);
+    let spec = command::find(args.at(0))?.named(args);
+    // The "keys" of SPUBLISH and its relatives are channels.
+    if !spec.takes(args.count()) || spec.names_channels() {
+        return None;
+    }
+    let name = |key: &[u8]| key[..key.len().min(NAME_BYTES_MAX)].into();
+    let keys = spec.key_words(args, args.count()).map(|(word, _)| name(args.at(word)));
+    // A client that waits for an element is no load.
+    let took = if spec.may_block() { Duration::ZERO } else { took };
+    Some(KeyUse {
+        keys: keys.collect(),
+        // Most reads are too short for the clock of a turn, and must still count.
+        micros: u64::try_from(took.as_micros()).unwrap_or(u64::MAX).max(1),
+        bytes: (request.end() + "\r\n".len() + reply_bytes) as u64,
+    })
+}
+
+/// Calls a function for each request in `bytes`. They were parsed before, and each has at least one
+/// word.
+pub(crate) fn for_each_request(
+    mut bytes: &[u8],
+    protocol: Protocol,
+    mut visit: impl FnMut(Args<'_>),
+) {
+    let mut spans = Vec::new();
+    let mut copy = Vec::new();
+    while let Some(first) = bytes.first() {
+        spans.clear();
+        let is_resp = matches!(protocol, Protocol::Resp2 | Protocol::Resp3);
+        let (request, len) = if is_resp && matches!(first, b'*' | b'\r' | b'\n') {
+            let Ok(Some(len)) = Parser::default().poll(bytes, &mut spans, &UNBOUNDED) else {
+                return;
+            };
+            (bytes, len)
+        } else {
+            let Some(end) = memchr::memchr(b'\n', bytes) else { return };
+            // Unquoting changes the line.
+            bytes[..end].clone_into(&mut copy);
+            if is_resp {
+                inline::unquote(&mut copy, &mut spans);
+            } else {
+                line::split(&mut copy, &mut spans, command::tail_of);
+            }
+            (copy.as_slice(), end + 1)
+        };
+        if !spans.is_empty() {
+            visit(Args::new(request, &spans));
+        }
+        bytes = &bytes[len..];
+    }
+}

@@ -1,0 +1,256 @@
+//! The reply to an EXEC, which is made of the outcomes of its store commands and of the commands
+//! that the session executes afterwards. A run has one for each of its transactions.
+
+use bytes::Bytes;
+use nodesync_base::types::{Database, Failure, Outcome, Unknown, Unserved};
+use nodesync_commands::table::{Args, Reply, ReplyShape, Span};
+use nodesync_protocol::admission::check_rights;
+use nodesync_protocol::command::{CommandSpec, CommandSpecExt, Response, Step, TABLE};
+use nodesync_protocol::connection::state::ConnState;
+
+use super::late_reads::add_later_keys;
+use super::watched::LateStates;
+
+/// The reply to the EXEC of a transaction for which there is no memory.
+pub(crate) fn discarded_for_oom(why: Unserved) -> Reply {
+    Reply::error(format!("EXECABORT Transaction discarded because of: OOM {why}"))
+}
+
+/// A queued command.
+#[derive(Debug)]
+pub(crate) enum Item {
+    /// A command that the store executes.
+    Store(&'static str, ReplyShape),
+    /// A command that the interpreter of scripts executes. EXEC takes its step.
+    Script(&'static str, Option<Step>),
+    /// A command with wrong arguments, and its error.
+    Reply(&'static str, Reply),
+    /// A command that the session executes.
+    Session {
+        spec: &'static CommandSpec,
+        request: Vec<u8>,
+        words: Vec<Span>,
+        /// The length of the written keys before it.
+        keys_len: usize,
+        /// True if the transaction's job has a step at its position.
+        has_step: bool,
+    },
+}
+
+impl Item {
+    /// True for a PUBLISH whose message is not known to be sent.
+    pub fn publishes(&self) -> bool {
+        matches!(self, Item::Session { spec, .. } if spec.publishes())
+    }
+
+    /// Replaces the command by the reply from its job or its entry.
+    fn take_reply(&mut self, reply: Reply) {
+        match *self {
+            Item::Store(name, _) | Item::Script(name, _) => *self = Item::Reply(name, reply),
+            // Null leaves the command to the session. Another group skips a message in this way.
+            Item::Session { spec, .. } if reply != Reply::Null => {
+                *self = Item::Reply(spec.name, reply)
+            }
+            Item::Session { .. } | Item::Reply(..) => {}
+        }
+    }
+}
+
+/// A transaction from EXEC to its reply.
+#[derive(Debug, Default)]
+pub(crate) struct ExecReply {
+    /// The commands without a reply.
+    items: std::vec::IntoIter<Item>,
+    /// The length of their words.
+    words_len: usize,
+    /// The encoded keys that the transaction writes after its first query.
+    written_keys: Bytes,
+    /// The database at EXEC, which a later SELECT may have left. `None` for a barrier.
+    database: Option<Database>,
+    outcomes: std::vec::IntoIter<Outcome>,
+    replies: Vec<Reply>,
+    /// The epoch of its watched keys. It differs for each transaction of a connection.
+    pub epoch: u64,
+    /// Set while its command names a WATCH instead of the states.
+    pub pending: Option<Box<LateStates>>,
+    /// The database of the later requests, if the transaction is executed.
+    pub selects: Option<Database>,
+    /// The number of messages that its run carries. Without a script they follow all commands.
+    pub carried: usize,
+    /// True if the session can execute it by itself, should the log refuse it.
+    pub is_local: bool,
+    /// True if it stands for a PUBLISH outside of MULTI.
+    pub is_implicit: bool,
+}
+
+impl ExecReply {
+    pub fn new(
+        items: Vec<Item>,
+        words_len: usize,
+        written_keys: Bytes,
+        database: Option<Database>,
+    ) -> ExecReply {
+        ExecReply { items: items.into_iter(), words_len, written_keys, database, ..Self::default() }
+    }
+
+    /// The reply to a carried PUBLISH, which is the only item.
+    pub fn of_publish(items: Vec<Item>, len: usize, database: Database) -> ExecReply {
+        let reply = ExecReply::new(items, len, Bytes::new(), Some(database));
+        ExecReply { carried: 1, is_local: true, is_implicit: true, ..reply }
+    }
+
+    /// True if no later request may be read before this reply.
+    pub fn is_barrier(&self) -> bool {
+        self.database.is_none()
+    }
+
+    /// True if it has a message that its run does not carry.
+    pub fn publishes(&self) -> bool {
+        self.carried == 0 && self.items().iter().any(Item::publishes)
+    }
+
+    /// The memory of the commands.
+    pub fn own_bytes(&self) -> usize {
+        size_of::<ExecReply>() + size_of_val(self.items()) + self.words_len
+    }
+
+    /// Takes the replies of its job. Then no item needs an outcome.
+    /// Returns the error of EXEC if a [`Step::Protect`] has aborted the job.
+    pub fn take_replies(&mut self, replies: Vec<Reply>) -> Option<Reply> {
+        let has_step = |item: &&mut Item| {
+            matches!(
+                item,
+                Item::Store(..) | Item::Script(..) | Item::Session { has_step: true, .. }
+            )
+        };
+        for (item, reply) in self.items.as_mut_slice().iter_mut().filter(has_step).zip(replies) {
+            // A script may return any error, so only the steps of the session's commands count.
+            let is_abort = reply.error_code().is_some_and(|code| code == "EXECABORT");
+            if is_abort && matches!(item, Item::Session { .. }) {
+                return Some(reply);
+            }
+            item.take_reply(reply);
+        }
+        None
+    }
+
+    /// Decides its SELECT, unless a later one has superseded that.
+    pub fn settle_database(&self, is_executed: bool, conn: &mut ConnState) {
+        if let Some(database) = self.selects.filter(|_| conn.selecting.contains(&self.epoch)) {
+            conn.selecting.start = self.epoch + 1;
+            if is_executed {
+                conn.select(database);
+            }
+        }
+    }
+
+    /// True if the transaction is certainly executed after this outcome.
+    fn is_executed(&self, outcome: &Outcome) -> bool {
+        match outcome {
+            Outcome::Failed(Failure::Unserved(Unserved::Unknown(_))) => false,
+            Outcome::Failed(_) => self.is_local,
+            outcome => matches!(outcome, Outcome::All(_)),
+        }
+    }
+
+    /// Continues after the store has executed the transaction, with `outcome`. Returns the reply to
+    /// EXEC, or a question that must be answered first.
+    pub fn finish(&mut self, mut outcome: Outcome, conn: &mut ConnState) -> Response {
+        let is_executed = self.is_executed(&outcome);
+        if is_executed && matches!(outcome, Outcome::Failed(_)) {
+            outcome = Outcome::All(Vec::new());
+        }
+        self.settle_database(is_executed, conn);
+        let mut outcomes = match outcome {
+            Outcome::All(outcomes) => outcomes,
+            refusal @ Outcome::Error(_) => return Response::plain(Reply::of(refusal)),
+            Outcome::Failed(Failure::Unserved(why)) if why.is_oom() => {
+                return Response::plain(discarded_for_oom(why));
+            }
+            Outcome::Failed(
+                failure @ (Failure::SeveralGroups
+                | Failure::AllGroups
+                | Failure::TooLongToForward
+                | Failure::OwnerNotUpgraded
+                | Failure::Unreadable
+                | Failure::Unserved(_)),
+            ) => return Response::plain(Reply::of_failure(failure)),
+            Outcome::Failed(failure) => {
+                let error = Reply::error(format!("EXECABORT Transaction {failure}"));
+                return Response::plain(error);
+            }
+            // A watched key has changed.
+            _ => return Response::plain(Reply::NullArray),
+        };
+        if self.carried > 0 {
+            let first = outcomes.len().saturating_sub(self.carried);
+            let messages = self.items.as_mut_slice().iter_mut().filter(|item| item.publishes());
+            for (item, count) in messages.zip(outcomes.drain(first..)) {
+                item.take_reply(Reply::of(count));
+            }
+        }
+        self.outcomes = outcomes.into_iter();
+        self.resume(conn)
+    }
+
+    /// The commands without a reply.
+    pub fn items(&self) -> &[Item] {
+        self.items.as_slice()
+    }
+
+    /// Adds the answer to a question.
+    pub fn answer(&mut self, reply: Reply) {
+        self.replies.push(reply);
+    }
+
+    /// Continues the reply to EXEC. Returns the reply, or the next question.
+    pub fn resume(&mut self, conn: &mut ConnState) -> Response {
+        conn.follow_users();
+        let ExecReply { items, outcomes, replies, written_keys, database, is_implicit, .. } = self;
+        for item in items {
+            let (name, reply) = match item {
+                Item::Reply(name, reply) => (name, reply),
+                Item::Store(name, shape) => match outcomes.next() {
+                    Some(outcome) => (name, conn.server_info.limits.reply(shape, outcome)),
+                    None => (name, Reply::Unserved(Unknown::ResultLost.into())),
+                },
+                Item::Script(name, _) => (name, Reply::Unserved(Unknown::ResultLost.into())),
+                Item::Session { spec, request, words, keys_len, .. } => {
+                    match run(spec, Args::new(&request, &words), *database, conn) {
+                        Ok(Response::Now(reply, _)) | Err(reply) => (spec.name, reply),
+                        Ok(Response::Ask(mut question, _)) => {
+                            add_later_keys(&mut question, written_keys, keys_len);
+                            return Response::Ask(question, ReplyShape::Exec);
+                        }
+                    }
+                }
+            };
+            if let Some(code) = reply.error_code() {
+                conn.calls.fail_queued(name, code);
+            }
+            replies.push(reply);
+        }
+        let only = replies.pop_if(|_| *is_implicit);
+        Response::plain(only.unwrap_or_else(|| Reply::Array(std::mem::take(replies))))
+    }
+}
+
+fn run(
+    spec: &'static CommandSpec,
+    args: Args<'_>,
+    database: Option<Database>,
+    conn: &mut ConnState,
+) -> Result<Response, Reply> {
+    // Only the last SELECT counts, and `settle_database` has dealt with that.
+    if database.is_some() && spec.name == "select" {
+        return Ok(Response::plain(Reply::OK));
+    }
+    // An earlier command of the transaction may have changed the user or its rights.
+    if conn.is_limited {
+        let later = std::mem::replace(&mut conn.queued_database, database);
+        let checked = check_rights(conn, spec, args);
+        conn.queued_database = later;
+        checked.map_err(|refused| refused.reply(conn, true))?;
+    }
+    spec.run(args, conn, TABLE)
+}

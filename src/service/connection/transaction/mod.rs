@@ -1,0 +1,512 @@
+//! The transaction of a connection: the commands between MULTI and EXEC, and the keys of WATCH.
+//!
+//! A store command is queued in its encoded form, so that EXEC proposes all of them as one
+//! operation. Other commands (PING, PUBLISH, …) are queued as words, and run in order when EXEC is
+//! answered. Some of them need an answer of the node, so the reply to EXEC may take several steps.
+//! A transaction with a script becomes a job instead, whose steps are its scripts and its store
+//! commands. `late_reads.rs` refuses a transaction in which that order could falsify a query.
+//!
+//! As in Redis, the whole transaction fails if a command does not exist, has too few arguments or
+//! finds no memory. Other wrong arguments fail only their own command.
+//!
+//! # The path of a transaction
+//!
+//! 1. WATCH is a strong read of versions (`src/store/read/records.rs:states`), which `watch` keeps.
+//! 2. After MULTI, `push_store` encodes and queues each command.
+//!    `src/service/connection/requests/exec.rs:exec` makes one command of all, which travels like a
+//!    SET.
+//! 3. `src/store/apply/transaction.rs:exec` does nothing if `are_as_watched` finds another version.
+//!    Otherwise the commands write into a stage of their own, and
+//!    `src/store/apply/transaction.rs:publish` shows all records at one moment.
+//! 4. `src/service/connection/transaction/exec_reply.rs:finish` makes one reply.
+
+pub mod exec_reply;
+mod late_reads;
+pub mod watched;
+
+use std::sync::Arc;
+
+use nodesync_base::codec::Reader;
+use nodesync_base::types::{Database, Key, KeyAccess, KeyState, User, WatchId};
+use nodesync_commands::table::{Args, ParsedCommand, Reply, ReplyShape, not_in_transactions_yet};
+use nodesync_commands::{Command, Exec, Watch};
+use nodesync_protocol::admission::databases::{RequestContext, qualify_keys};
+use nodesync_protocol::command::{
+    CommandSpec, CommandSpecExt, Queued, Step, TransactionStep, calls, database_named, without_mode,
+};
+use nodesync_protocol::connection::state::ConnState;
+use nodesync_protocol::server::audit::AuditEvent;
+use nodesync_protocol::server::info::Limits;
+
+use self::exec_reply::{ExecReply, Item};
+use self::late_reads::LateReads;
+use self::watched::{CHANGED, Watched};
+
+const QUEUED: Reply = Reply::Simple("QUEUED");
+
+/// Every member keeps the states of a named WATCH, so one with more keys gets no name.
+const NAMED_KEYS_MAX: usize = 64;
+
+/// A connection's transaction, from WATCH to EXEC.
+///
+/// Invariants: the queue has one item for each reply of EXEC, and one encoded command for each
+/// [`Item::Store`]. The end of a transaction also forgets the watched keys, and begins a new epoch.
+#[derive(Debug, Default)]
+pub(crate) struct Transaction {
+    watched: Watched,
+    /// The commands since MULTI.
+    queue: Option<Queue>,
+}
+
+#[derive(Debug, Default)]
+struct Queue {
+    /// Encoded commands of the store.
+    commands: Vec<u8>,
+    items: Vec<Item>,
+    /// The memory of the items, without the bytes that `words_len` counts.
+    item_bytes: usize,
+    /// The length of all other commands.
+    words_len: usize,
+    /// True if a command could not be queued: then EXEC fails.
+    is_spoiled: bool,
+    /// The error for which the commands were dropped.
+    dropped_for: Option<&'static str>,
+    /// The rights with which the commands were checked.
+    user: Arc<User>,
+    late_reads: LateReads,
+    /// The events for the audit log, with the positions of their items.
+    audited: Vec<(usize, AuditEvent)>,
+    /// True if one of the commands is a barrier in a pipeline.
+    is_barrier: bool,
+}
+
+/// The database in which the open transaction ends, if the connection may be in another one.
+fn selected(conn: &ConnState) -> Option<Database> {
+    conn.queued_database.filter(|it| *it != conn.profile.database || !conn.selecting.is_empty())
+}
+
+impl Transaction {
+    /// True between MULTI and EXEC.
+    pub fn is_open(&self) -> bool {
+        self.queue.is_some()
+    }
+
+    /// The number of commands since MULTI. `None` outside of a transaction.
+    pub fn queued(&self) -> Option<usize> {
+        self.queue.as_ref().map(|queue| queue.items.len())
+    }
+
+    /// True if EXEC must wait for all earlier replies, and all later requests for its reply.
+    pub fn is_barrier(&self, conn: &ConnState) -> bool {
+        // MONITOR shows each later command with its database.
+        conn.node.is_monitored && selected(conn).is_some()
+            || self.queue.as_ref().is_some_and(|queue| queue.is_barrier)
+    }
+
+    /// Makes the open transaction a barrier.
+    pub fn set_barrier(&mut self) {
+        if let Some(queue) = &mut self.queue {
+            queue.is_barrier = true;
+        }
+    }
+
+    /// The commands since MULTI.
+    pub fn items(&self) -> &[Item] {
+        self.queue.as_ref().map_or(&[], |queue| &queue.items)
+    }
+
+    /// Those commands, to replace one by its reply.
+    pub fn items_mut(&mut self) -> &mut [Item] {
+        self.queue.as_mut().map_or(&mut [], |queue| &mut queue.items)
+    }
+
+    /// Keeps the event of the command that is queued next, until EXEC.
+    pub fn audit_next(&mut self, event: AuditEvent) {
+        // A request that had to wait comes here again.
+        if let Some(queue) = &mut self.queue
+            && queue.audited.last().is_none_or(|(position, _)| *position < queue.items.len())
+        {
+            queue.words_len += event.own_bytes();
+            queue.audited.push((queue.items.len(), event));
+        }
+    }
+
+    /// True if it keeps such events.
+    pub fn is_audited(&self) -> bool {
+        self.queue.as_ref().is_some_and(|queue| !queue.audited.is_empty())
+    }
+
+    /// Takes these events.
+    pub fn take_audited(&mut self) -> Vec<(usize, AuditEvent)> {
+        self.queue.as_mut().map(|queue| std::mem::take(&mut queue.audited)).unwrap_or_default()
+    }
+
+    /// True if EXEC makes a job.
+    pub fn has_script(&self) -> bool {
+        let is_script = |item: &Item| matches!(item, Item::Script(..));
+        self.queue.as_ref().is_some_and(|queue| queue.items.iter().any(is_script))
+    }
+
+    /// The [`Watched::epoch`] of the watched keys.
+    pub fn epoch(&self) -> u64 {
+        self.watched.epoch
+    }
+
+    /// The reads of the open transaction that run after its writes. `None` if EXEC fails anyway.
+    pub fn late_reads(&mut self) -> Option<&mut LateReads> {
+        self.queue.as_mut().filter(|queue| !queue.is_spoiled).map(|queue| &mut queue.late_reads)
+    }
+
+    /// True if any key is watched.
+    pub fn watches(&self) -> bool {
+        !self.watched.is_empty()
+    }
+
+    /// Handles a step that needs only the queue. An error is the reply. WATCH outside of a
+    /// transaction and EXEC also need the store.
+    pub fn take(&mut self, step: TransactionStep, conn: &mut ConnState) -> Result<Reply, Reply> {
+        match (step, &mut self.queue) {
+            (TransactionStep::Multi, None) => {
+                self.queue = Some(Queue {
+                    user: Arc::clone(conn.profile.user.rights()),
+                    ..Queue::default()
+                });
+            }
+            (TransactionStep::Multi, Some(_)) => {
+                return Err(Reply::error("ERR MULTI calls can not be nested"));
+            }
+            (TransactionStep::Discard, Some(_)) => self.discard(conn),
+            (TransactionStep::Discard, None) => {
+                return Err(Reply::error("ERR DISCARD without MULTI"));
+            }
+            (TransactionStep::Unwatch, None) => self.watched.clear(),
+            (TransactionStep::Unwatch, Some(queue)) => {
+                queue.push(Item::Reply("unwatch", Reply::OK));
+                return Ok(QUEUED);
+            }
+            (TransactionStep::Watch | TransactionStep::Exec, _) => {
+                return Err(Reply::error("ERR WATCH inside MULTI is not allowed"));
+            }
+        }
+        Ok(Reply::OK)
+    }
+
+    /// Drops the queue and the watched keys.
+    pub fn discard(&mut self, conn: &mut ConnState) {
+        self.queue = None;
+        conn.queued_database = None;
+        conn.caching.forget_keys();
+        self.watched.clear();
+    }
+
+    /// The read with which WATCH gets the states of its keys.
+    ///
+    /// # Errors
+    /// There would be too many watched keys. All of them are a part of the operation that EXEC
+    /// proposes.
+    pub fn read_watch<'a>(
+        &self,
+        spec: &CommandSpec,
+        args: Args<'a>,
+        names: &'a mut Vec<u8>,
+        may_be_logged: bool,
+        conn: &ConnState,
+    ) -> Result<ParsedCommand<'a>, Reply> {
+        let limits = &conn.server_info.limits;
+        if self.watched.bytes() + Watched::bytes_of(args.rest(1)) > limits.request_bytes_max / 2 {
+            return Err(Reply::error("ERR too many watched keys"));
+        }
+        let keys: Vec<&[u8]> = args.rest(1).collect();
+        let is_named = conn.overlaps_runs() && may_be_logged && keys.len() <= NAMED_KEYS_MAX;
+        let id = is_named.then_some(WatchId { client: conn.id, number: conn.profile.commands });
+        let mut command = Command::Watch(Watch { keys, id });
+        let context = RequestContext {
+            database: conn.profile.database,
+            limits,
+            log: conn.node.level,
+            may_wait: true,
+        };
+        qualify_keys(&mut command, spec, args, context, names)?;
+        Ok(ParsedCommand { command, shape: ReplyShape::Plain })
+    }
+
+    /// Stores the result of WATCH.
+    pub fn watch(&mut self, keys: &[&[u8]], states: &[KeyState]) {
+        for (key, state) in keys.iter().zip(states) {
+            self.watched.add(key, *state);
+        }
+    }
+
+    /// Notes a complete request that gets this error before it joins a run.
+    #[cold]
+    pub fn note_refusal(&mut self, request: Args<'_>, error: &Reply) {
+        // As in Redis, a WATCH without keys or without the right watches nothing.
+        let is_denied = error.error_code().is_some_and(|code| code == "NOPERM" || code == "NOAUTH");
+        if request.count() > 1 && !is_denied {
+            self.note_skipped(request);
+        }
+    }
+
+    /// Notes a request that is not executed, by its first words. After such a WATCH, the next EXEC
+    /// finds a conflict.
+    pub fn note_skipped(&mut self, request: Args<'_>) {
+        // After MULTI a WATCH watches nothing in any case.
+        if !self.is_open() && calls(without_mode(request), "watch") {
+            self.watched.add_conflict();
+        }
+    }
+
+    /// Marks the transaction as failed, because a command was refused.
+    pub fn spoil(&mut self) {
+        if let Some(queue) = &mut self.queue {
+            queue.is_spoiled = true;
+        }
+    }
+
+    /// Frees the queued commands. EXEC fails with this reason.
+    pub fn drop_queued(&mut self, reason: &'static str) {
+        if let Some(queue) = &mut self.queue {
+            *queue = Queue { dropped_for: Some(reason), ..Queue::default() };
+        }
+    }
+
+    /// The reason for which the queued commands were dropped.
+    pub fn dropped_for(&self) -> Option<&'static str> {
+        self.queue.as_ref()?.dropped_for
+    }
+
+    /// The length of the queued commands.
+    pub fn queued_len(&self) -> usize {
+        self.queue.as_ref().map_or(0, Queue::len)
+    }
+
+    /// The memory of the watched keys.
+    pub fn watched_bytes(&self) -> usize {
+        self.watched.bytes()
+    }
+
+    /// The memory of the queued commands.
+    pub fn queued_bytes(&self) -> usize {
+        self.queue.as_ref().map_or(0, |queue| queue.len() + queue.item_bytes)
+    }
+
+    /// The capacity of the queue that no command has touched yet.
+    pub fn untouched_bytes(&self) -> usize {
+        self.queue.as_ref().map_or(0, |Queue { commands, items, late_reads, .. }| {
+            let free_items = items.capacity() - items.len();
+            let lists = commands.capacity() - commands.len() + late_reads.untouched_bytes();
+            lists + free_items * size_of::<Item>()
+        })
+    }
+
+    /// The watched keys, for a session that is parked outside of a transaction.
+    pub fn take_watched(&mut self) -> Watched {
+        std::mem::take(&mut self.watched)
+    }
+
+    /// No open transaction, and these watched keys.
+    pub fn watching(watched: Watched) -> Transaction {
+        Transaction { watched, queue: None }
+    }
+
+    /// The memory of the queue and of the watched keys.
+    pub fn own_bytes(&self) -> usize {
+        self.watched.bytes() + self.queued_bytes()
+    }
+
+    /// Queues a store command, or the error in its arguments.
+    pub fn push_store(
+        &mut self,
+        name: &'static str,
+        parsed: Result<ParsedCommand<'_>, Reply>,
+        conn: &ConnState,
+    ) -> Result<Reply, Reply> {
+        let Some(queue) = &mut self.queue else { return Ok(Reply::OK) };
+        queue.check_len(&conn.server_info.limits)?;
+        let item = match parsed {
+            Ok(parsed) if conn.may_log(&parsed.command) => {
+                parsed.command.encode(&mut queue.commands);
+                Item::Store(name, parsed.shape)
+            }
+            // The other writes must not be done without this one.
+            Ok(parsed) if parsed.command.is_write() => {
+                queue.is_spoiled = true;
+                return Err(not_in_transactions_yet());
+            }
+            Ok(_) => Item::Reply(name, not_in_transactions_yet()),
+            Err(reply) => Item::Reply(name, reply),
+        };
+        queue.push(item);
+        Ok(QUEUED)
+    }
+
+    /// Queues a command about scripts whose request has `len` bytes, or its reply.
+    pub fn push_script(
+        &mut self,
+        name: &'static str,
+        len: usize,
+        step: Result<Step, Reply>,
+        conn: &ConnState,
+    ) -> Result<Reply, Reply> {
+        if let Some(queue) = &mut self.queue {
+            queue.check_len(&conn.server_info.limits)?;
+            queue.words_len += len;
+            if matches!(&step, Ok(Step::Run(call)) if !call.is_read_only) {
+                queue.late_reads.note_script(queue.items.len(), conn);
+            }
+            queue.push(match step {
+                Ok(step) => Item::Script(name, Some(step)),
+                Err(reply) => Item::Reply(name, reply),
+            });
+        }
+        Ok(QUEUED)
+    }
+
+    /// Queues a command that the session executes.
+    pub fn push_session(
+        &mut self,
+        spec: &'static CommandSpec,
+        args: Args<'_>,
+        conn: &mut ConnState,
+    ) -> Result<Reply, Reply> {
+        let limits = &conn.server_info.limits;
+        if let Some(queue) = &mut self.queue {
+            queue.check_len(limits)?;
+            if spec.name == "select" {
+                let selected = database_named(args.at(1), limits).ok();
+                conn.queued_database = selected.or(conn.queued_database);
+                // Rights may depend on the database, and a wrong number takes the database away.
+                queue.is_barrier |= selected.is_none() || conn.is_limited || conn.has_lost_database;
+            } else if !spec.publishes() {
+                queue.is_barrier |= !spec.may_be_deferred(args, conn);
+            }
+            queue.late_reads.note_session(queue.items.len(), spec, args);
+            let (request, words) = args.to_owned();
+            queue.words_len += request.len();
+            let keys_len = queue.late_reads.keys_len();
+            queue.push(Item::Session { spec, request, words, keys_len, has_step: false });
+        }
+        Ok(QUEUED)
+    }
+
+    /// The error with which EXEC fails without the store. The transaction is over then.
+    pub fn abort(&mut self, conn: &mut ConnState) -> Option<Reply> {
+        let Some(queue) = &self.queue else { return Some(Reply::error("ERR EXEC without MULTI")) };
+        // The commands were checked when they were queued.
+        let error = if queue.is_spoiled {
+            "EXECABORT Transaction discarded because of previous errors."
+        } else if queue.user != *conn.profile.user.rights() || self.watches_forbidden_key(conn) {
+            "EXECABORT Transaction discarded because the rights of the user have changed."
+        } else {
+            return None;
+        };
+        self.discard(conn);
+        Some(Reply::error(error))
+    }
+
+    /// Ends the transaction, whose command or steps have joined a run.
+    pub fn close(&mut self, conn: &mut ConnState) -> ExecReply {
+        let database = (!self.is_barrier(conn)).then_some(conn.profile.database);
+        let queue = self.queue.take().expect("EXEC follows MULTI");
+        let written_keys = queue.late_reads.into_keys();
+        let mut reply = ExecReply::new(queue.items, queue.words_len, written_keys, database);
+        reply.epoch = self.epoch();
+        reply.selects = database.and(selected(conn));
+        if reply.selects.is_some() {
+            let start = if conn.selecting.is_empty() { reply.epoch } else { conn.selecting.start };
+            conn.selecting = start..reply.epoch + 1;
+        }
+        self.discard(conn);
+        reply
+    }
+
+    /// True if the user has lost a watched key. The reply to EXEC would tell of its changes.
+    fn watches_forbidden_key(&self, conn: &ConnState) -> bool {
+        let is_allowed = |stored: &[u8]| {
+            let (database, key) = Database::split(stored);
+            let mut selectors = conn.profile.user.rights().grants.iter();
+            selectors
+                .any(|it| it.allow_database(database) && it.allow_key(key, KeyAccess::default()))
+        };
+        conn.is_limited
+            && !self.watched.iter().all(|(stored, state)| state == CHANGED || is_allowed(stored))
+    }
+
+    /// The encoded store commands since MULTI.
+    pub fn commands(&self) -> &[u8] {
+        self.queue.as_ref().map_or(&[], |queue| &queue.commands)
+    }
+
+    /// The operation that EXEC proposes.
+    pub fn command(&self) -> Exec<'_> {
+        Exec { watched: self.watched.iter().collect(), commands: self.commands() }
+    }
+
+    /// An upper bound of that operation's length. A buffer that is a byte short would double.
+    pub fn command_len(&self) -> usize {
+        const HEAD_LEN_MAX: usize = 32;
+        HEAD_LEN_MAX + self.watched.bytes() + self.commands().len()
+    }
+
+    /// The steps of the job that EXEC makes instead, if the transaction has a script.
+    /// `messages` has the encoded command of each PUBLISH, if the job carries them.
+    pub fn take_steps(&mut self, messages: Vec<Vec<u8>>) -> Vec<Step> {
+        let Some(queue) = &mut self.queue else { return Vec::new() };
+        let mut messages = messages.into_iter();
+        let mut reader = Reader::new(&queue.commands);
+        let step = |(position, item): (usize, &mut Item)| match *item {
+            Item::Script(_, ref mut step) => step.take(),
+            Item::Store(_, shape) => {
+                let rest = reader.rest();
+                Command::decode(&mut reader).expect("the queue holds what was encoded");
+                let encoded = rest[..rest.len() - reader.rest().len()].to_vec();
+                Some(Step::Store(Queued { encoded, shape }))
+            }
+            Item::Session { spec, ref mut has_step, .. } if spec.publishes() => {
+                let encoded = messages.next()?;
+                *has_step = true;
+                Some(Step::Store(Queued { encoded, shape: ReplyShape::Plain }))
+            }
+            Item::Session { ref mut has_step, .. } => {
+                let step = queue.late_reads.take_step(position)?;
+                *has_step = true;
+                Some(step)
+            }
+            Item::Reply(..) => None,
+        };
+        queue.items.iter_mut().enumerate().filter_map(step).collect()
+    }
+
+    /// The watched keys with their states, for that job.
+    pub fn watched(&self) -> Vec<(Key, KeyState)> {
+        self.watched.iter().map(|(key, state)| (key.into(), state)).collect()
+    }
+}
+
+impl Queue {
+    #[inline]
+    fn push(&mut self, item: Item) {
+        self.item_bytes += size_of::<Item>()
+            + match &item {
+                Item::Store(..) => 0,
+                Item::Script(_, step) => step.as_ref().map_or(0, Step::list_bytes),
+                Item::Reply(_, reply) => reply.own_bytes(),
+                Item::Session { words, .. } => size_of_val(&words[..]),
+            };
+        self.items.push(item);
+    }
+
+    /// The length of all commands.
+    fn len(&self) -> usize {
+        self.commands.len() + self.words_len + self.late_reads.bytes()
+    }
+
+    /// Returns an error if there is no space for another command.
+    fn check_len(&mut self, limits: &Limits) -> Result<(), Reply> {
+        if self.len() > limits.request_bytes_max / 2 {
+            self.is_spoiled = true;
+            return Err(Reply::error("ERR the transaction is too long"));
+        }
+        Ok(())
+    }
+}

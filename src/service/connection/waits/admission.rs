@@ -1,0 +1,297 @@
+//! A run or a request to the node may not be allowed to begin yet: CLIENT PAUSE is on, the node has
+//! just started, the feature level is unknown, a long request lacks memory, or the client has sent
+//! a wrong password. The connection then sleeps, and tries again until its time is over.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use nodesync_base::clock::Now;
+use nodesync_base::types::{Founding, Index, Rejected};
+use nodesync_commands::Command;
+use nodesync_protocol::{NodeRequest, Reply, ScriptCall};
+use nodesync_store::Store;
+
+use super::{Wait, must_await_progress, waiting_time};
+use crate::completion::ClientAnswer;
+use crate::connection::runs::run::Run;
+use crate::connection::{Connection, Next};
+use crate::node_view::{NodeView, RunKind, is_level_awaited};
+use crate::shell::Request;
+
+/// How long a node that has just started lets a client wait for the latest data. After a quick
+/// start no client sees an error. After a slow start the client soon gets one, and tries another
+/// node.
+const LOADING_WAIT_MAX: Duration = Duration::from_millis(100);
+
+/// The backlog of eventual writes is long above the working memory divided by this.
+const BACKLOG_PARTS: usize = 16;
+
+/// The interval at which a long request looks for the end of a snapshot or of the drain.
+const LOG_LOOK_INTERVAL: Duration = Duration::from_millis(10);
+
+/// The wait after a first wrong password. Each further one on the same connection doubles it.
+const WRONG_PASSWORD_DELAY_MIN: Duration = Duration::from_millis(100);
+
+/// The longest wait after a wrong password.
+const WRONG_PASSWORD_DELAY_MAX: Duration = Duration::from_secs(1);
+
+/// CLIENT PAUSE or the start of the node holds back a run, or a request to the node.
+pub(super) enum Hold {
+    /// The client tries again when the node wakes it, or at this time.
+    Until(Now),
+    /// The client must wait no longer, and gets this error.
+    Refused(Rejected),
+}
+
+impl Hold {
+    #[inline]
+    fn of(
+        connection: &Connection,
+        view: &impl NodeView,
+        paused_until: Option<Now>,
+        is_too_early: impl Fn() -> bool,
+    ) -> Option<Hold> {
+        let (until, refusal) = match paused_until {
+            Some(until) => (until, view.is_stopping().then_some(Rejected::Stopping)),
+            None if must_await_progress(view, is_too_early) => {
+                let until = connection.launched + LOADING_WAIT_MAX;
+                (until, (view.now() >= until).then_some(Rejected::Loading))
+            }
+            None => return None,
+        };
+        Some(refusal.map_or(Hold::Until(until), Hold::Refused))
+    }
+
+    #[cold]
+    pub fn apply_to_run(self, connection: &mut Connection, view: &impl NodeView) -> Option<Next> {
+        let why = match self {
+            Hold::Until(until) => return connection.sleep_until(until),
+            Hold::Refused(rejected) => rejected.into(),
+        };
+        view.end_wait();
+        match connection.run().kind() {
+            RunKind::Write | RunKind::Script => {
+                connection.end_tracked_writes(view);
+                connection.finish_write(Err(why), None);
+            }
+            RunKind::Stamp => connection.finish_stamp(Err(why), None),
+            RunKind::Read | RunKind::LocalRead => connection.finish_write(Err(why), None),
+        }
+        connection.note_time(view);
+        Some(Next::Flush)
+    }
+
+    #[cold]
+    pub fn apply_to_request(
+        self,
+        connection: &mut Connection,
+        view: &impl NodeView,
+        request: NodeRequest,
+    ) -> Option<Next> {
+        let rejected = match self {
+            Hold::Until(until) => return connection.hold_request(request, until),
+            Hold::Refused(rejected) => rejected,
+        };
+        view.end_wait();
+        connection.reply(view, Reply::Unserved(rejected.into()));
+        Some(Next::Flush)
+    }
+}
+
+/// The reason why the launched run may not begin yet.
+#[inline]
+pub(super) fn hold_of_run(connection: &Connection, view: &impl NodeView) -> Option<Hold> {
+    let (run, kind) = (connection.run(), connection.run().kind());
+    let paused_until = view.paused_until(|| changes_data(view, run, kind));
+    Hold::of(connection, view, paused_until, || is_too_early_for_run(view, kind))
+}
+
+/// True if an early run may not be sent yet as this kind of run.
+pub(crate) fn holds_early_run(view: &impl NodeView, run: &Run, kind: RunKind) -> bool {
+    view.paused_until(|| changes_data(view, run, kind)).is_some()
+        || is_too_early_for_run(view, kind)
+}
+
+/// The reason why this request to the node may not begin yet.
+pub(super) fn hold_of_request(
+    connection: &Connection,
+    view: &impl NodeView,
+    request: &NodeRequest,
+) -> Option<Hold> {
+    let paused_until = match request {
+        NodeRequest::Unpause | NodeRequest::Level => None,
+        // As in Redis, a message counts as a write.
+        NodeRequest::Publish(_) | NodeRequest::Pop { .. } | NodeRequest::Migrate(_) => {
+            view.paused_until(|| true)
+        }
+        NodeRequest::Search(call) => view.paused_until(|| call.row.is_write()),
+        _ => view.paused_until(|| false),
+    };
+    Hold::of(connection, view, paused_until, || is_too_early_for_request(view, request))
+}
+
+/// True if CLIENT PAUSE WRITE holds back the run.
+fn changes_data(view: &impl NodeView, run: &Run, kind: RunKind) -> bool {
+    match kind {
+        RunKind::Write => Command::any_changes_data(run.unanswered()),
+        RunKind::Stamp => true,
+        RunKind::Script => {
+            run.job_may_write(|call| view.store().is_some_and(|store| has_no_writes(store, call)))
+        }
+        RunKind::Read | RunKind::LocalRead => false,
+    }
+}
+
+/// True if the script or function of a call has the flag `no-writes`. As in Redis, an unknown one
+/// may write.
+fn has_no_writes(store: &Store, call: &ScriptCall) -> bool {
+    if call.is_function {
+        let libraries = store.libraries();
+        libraries.function(call.script()).is_some_and(|(_, it)| it.has_flag("no-writes"))
+    } else if call.is_by_sha {
+        let text = store.scripts.get(&call.script().to_ascii_lowercase());
+        text.is_some_and(|text| nodesync_lua::has_no_writes(&text))
+    } else {
+        nodesync_lua::has_no_writes(call.script())
+    }
+}
+
+/// True if the node has just started, and its store still lacks entries that such a run needs.
+#[inline]
+fn is_too_early_for_run(view: &impl NodeView, kind: RunKind) -> bool {
+    match kind {
+        // The node answers these from its own state, so that state must be recent.
+        RunKind::LocalRead | RunKind::Stamp => view.awaited().is_some(),
+        // The replica serves these once the entries are applied. Without a leader, let the replica
+        // decide whether waiting makes sense.
+        RunKind::Read | RunKind::Write | RunKind::Script => {
+            view.awaited().is_some_and(|index| index < Index::MAX)
+        }
+    }
+}
+
+/// True if the node has just started, and its store still lacks entries that this request needs.
+fn is_too_early_for_request(view: &impl NodeView, request: &NodeRequest) -> bool {
+    match request {
+        NodeRequest::Search(call) if !call.query.is_strong => {
+            is_too_early_for_run(view, RunKind::LocalRead)
+        }
+        NodeRequest::Pop { .. } | NodeRequest::Search(_) => {
+            is_too_early_for_run(view, RunKind::Read)
+        }
+        // A node that only waits for the first entries of a new cluster has nothing to load.
+        NodeRequest::Level => view.awaited().is_some_and(|index| {
+            let missing = index.saturating_sub(view.store().map_or(0, Store::applied));
+            index < Index::MAX && !(1..=Founding::ENTRIES_MAX).contains(&missing)
+        }),
+        // A new group waits for its first layout. That brings the cluster's users, which
+        // would replace any that it had logged itself.
+        NodeRequest::ChangeUsers(_) | NodeRequest::ChangePolicy { .. } => view.awaited() == Some(1),
+        _ => false,
+    }
+}
+
+/// Lets a command wait until the node knows the feature level, as long as SET would wait for a
+/// leader. [`LOADING_WAIT_MAX`] would not do: a new cluster needs an election first.
+pub(crate) fn await_level(connection: &mut Connection, view: &impl NodeView) -> Option<Next> {
+    let deadline = connection.launched + connection.request_timeout;
+    let is_over = waiting_time(view) >= deadline;
+    if is_over || !must_await_progress(view, || is_level_awaited(view)) {
+        return answer_level(connection, !is_over || !is_level_awaited(view));
+    }
+    // The node knows no leader. The replica holds a read while one may come, and refuses it
+    // at once otherwise. One read is enough: further ones could be granted in a busy loop.
+    if (view.awaited() == Some(Index::MAX) || view.leader().is_none()) && !connection.has_read_index
+    {
+        return Some(Next::Ask(Request::Read));
+    }
+    connection.hold_request(NodeRequest::Level, deadline)
+}
+
+/// Takes the answer to the read of a command that waits for the feature level.
+pub(crate) fn take_level(
+    connection: &mut Connection,
+    view: &impl NodeView,
+    answer: &ClientAnswer<'_>,
+) -> Option<Next> {
+    // After a ReadIndex the node has the latest level. Only a new cluster has yet to raise it.
+    let has_read_index = matches!(answer, ClientAnswer::MayRead);
+    if has_read_index && view.awaits_level() {
+        connection.has_read_index = true;
+        return connection.begin_wait(Wait::NodeRequest(Box::new(NodeRequest::Level)));
+    }
+    answer_level(connection, has_read_index)
+}
+
+fn answer_level(connection: &mut Connection, is_known: bool) -> Option<Next> {
+    let refusal = Reply::Unserved(Rejected::Loading.into());
+    connection.finish_ask(if is_known { Reply::OK } else { refusal });
+    None
+}
+
+/// Lets a long request wait for working memory before its bytes are read.
+#[cold]
+pub(crate) fn await_memory(connection: &mut Connection, view: &impl NodeView) -> Option<Next> {
+    if connection.long.decoding_wait().is_some() {
+        return await_decoding(connection, view);
+    }
+    let is_reserved = connection.reserve_request(&view.waker());
+    let must_wait = !is_reserved || is_log_behind(connection, view);
+    let deadline = connection.launched + connection.request_timeout;
+    if must_wait && waiting_time(view) < deadline {
+        let until = if is_reserved { view.now() + LOG_LOOK_INTERVAL } else { deadline };
+        return connection.sleep_until(until);
+    }
+    view.end_wait();
+    if !is_reserved {
+        connection.give_up_request();
+    }
+    connection.begin_wait(Wait::Idle)
+}
+
+/// Lets a RESTORE wait in the pool's queue until its next attempt to decode its payload.
+fn await_decoding(connection: &mut Connection, view: &impl NodeView) -> Option<Next> {
+    let memory = Arc::clone(&connection.limits().working_memory);
+    let wait = connection.long.decoding_wait().expect("the caller has found it");
+    let until = *wait.until.get_or_insert(view.now() + connection.request_timeout);
+    wait.is_overdue = waiting_time(view) >= until;
+    if let Some(shortage) = wait.shortage.filter(|_| !wait.is_overdue) {
+        if !connection.memory_place.is_waiting() {
+            memory.wait(shortage, &mut connection.memory_place, &view.waker());
+        }
+        if !connection.memory_place.has_turn() {
+            return connection.sleep_until(until);
+        }
+    }
+    wait.shortage = None;
+    connection.memory_place.leave();
+    view.end_wait();
+    connection.become_idle();
+    Some(Next::Yield)
+}
+
+/// True if a snapshot or the drain is about to free much memory. A write outlives its answer,
+/// so long writes that outrun these would fill `--maxmemory`, and short writes would get OOM.
+fn is_log_behind(connection: &Connection, view: &impl NodeView) -> bool {
+    let status = view.status();
+    let budget = connection.limits().working_memory.max();
+    status.is_freeing_log(budget)
+        || status.live_leader.is_some() && status.backlog.1 > budget / BACKLOG_PARTS
+}
+
+/// Delays a client after a wrong password.
+#[cold]
+pub(super) fn delay_wrong_password(
+    connection: &mut Connection,
+    view: &impl NodeView,
+) -> Option<Next> {
+    view.note_wrong_password();
+    connection.become_idle();
+    Some(Next::Delay(wrong_password_delay(connection.state.wrong_passwords)))
+}
+
+/// The delay after this many wrong passwords in a row.
+pub fn wrong_password_delay(wrong_passwords: u32) -> Duration {
+    let doublings = wrong_passwords.saturating_sub(1).min(10);
+    (WRONG_PASSWORD_DELAY_MIN * 2u32.pow(doublings)).min(WRONG_PASSWORD_DELAY_MAX)
+}

@@ -1,0 +1,116 @@
+//! The wait for the next window of a cold reply, which a reader thread writes.
+
+use nodesync_base::clock::Now;
+use nodesync_base::types::Reserved;
+use nodesync_protocol::ColdReply;
+use nodesync_store::{Pending, ReaderJob, Store};
+
+use crate::cold::load_wait::{LoadAdmission, LoadWait};
+use crate::cold::write_loads::RepairWait;
+use crate::connection::{Connection, Next};
+use crate::node_view::NodeView;
+
+/// The waits that the successive windows of a connection's cold replies share.
+#[derive(Default)]
+pub(crate) struct ColdReplyWaits {
+    memory: LoadWait,
+    repair: RepairWait,
+    /// The time at which a reply last met a damaged value.
+    met_damage_at: Now,
+}
+
+/// The wait of one window.
+pub(crate) struct ColdWindow {
+    /// The reply while it waits for memory or for a repair.
+    reply: Option<Box<ColdReply>>,
+    /// The end of its pause for a repair.
+    retry_at: Now,
+    /// The reader's job, with the memory of its values. It returns nothing after a failure.
+    writing: Option<(Pending<Option<Box<ColdReply>>>, Reserved)>,
+    /// The beginning of a long read, whose time counts as that of its command.
+    long_since: Option<Now>,
+}
+
+impl ColdWindow {
+    pub fn new(reply: Box<ColdReply>) -> ColdWindow {
+        ColdWindow { reply: Some(reply), retry_at: Now(0), writing: None, long_since: None }
+    }
+
+    /// Continues until the session has the window.
+    pub fn poll(&mut self, connection: &mut Connection, view: &impl NodeView) -> Option<Next> {
+        let now = view.now();
+        if now < self.retry_at {
+            return connection.sleep_until(self.retry_at);
+        }
+        if let Some(mut reply) = self.reply.take() {
+            let Some(store) = view.store() else {
+                reply.end_repair_wait();
+                return self.take(connection, now, reply.write_window().then_some(reply));
+            };
+            let (bytes, timeout) = (reply.load_bytes(), connection.request_timeout);
+            let place = &mut connection.memory_place;
+            let reserved = match connection.cold_replies.memory.poll(
+                store,
+                bytes,
+                now,
+                timeout,
+                place,
+                &view.waker(),
+            ) {
+                LoadAdmission::Granted(reserved) => reserved,
+                LoadAdmission::Waiting(until) => {
+                    self.reply = Some(reply);
+                    return connection.sleep_until(until);
+                }
+                LoadAdmission::Overdue => {
+                    return self.take(connection, now, reply.give_up().then_some(reply));
+                }
+            };
+            let is_long = reply.is_long();
+            let (mut job, pending) =
+                ReaderJob::new(move |_: &Store| reply.write_window().then_some(reply));
+            job.is_long = is_long;
+            self.writing = Some((pending, reserved));
+            self.long_since = is_long.then_some(now);
+            view.submit_read(job);
+        }
+        match self.writing.as_ref().and_then(|(pending, _)| pending.take()) {
+            Some(reply) => self.take(connection, view.now(), reply),
+            None => connection.sleep_until_woken(view),
+        }
+    }
+
+    fn take(
+        &mut self,
+        connection: &mut Connection,
+        now: Now,
+        reply: Option<Box<ColdReply>>,
+    ) -> Option<Next> {
+        // No error can stand in the middle of a value.
+        let Some(mut reply) = reply else { return connection.disconnect() };
+        if !reply.awaits_repair() {
+            connection.finish_cold_window(reply);
+            if let Some(since) = self.long_since {
+                connection.add_time(now.since(since));
+            }
+            return None;
+        }
+        // Damaged values that follow each other share one wait: a reply may have thousands.
+        let ColdReplyWaits { met_damage_at, repair, .. } = &mut connection.cold_replies;
+        if now.since(std::mem::replace(met_damage_at, now)) > connection.request_timeout {
+            *repair = RepairWait::default();
+        }
+        if repair.goes_on(now) {
+            return self.pause(reply, now + RepairWait::PAUSE);
+        }
+        reply.end_repair_wait();
+        self.pause(reply, now)
+    }
+
+    fn pause(&mut self, reply: Box<ColdReply>, until: Now) -> Option<Next> {
+        self.reply = Some(reply);
+        self.retry_at = until;
+        self.writing = None;
+        None
+    }
+}

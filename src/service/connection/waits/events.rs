@@ -1,0 +1,188 @@
+//! The waits for an event of the node: WAIT, WAITAOF, CHANGES, MEMBER, MIGRATE, SAVE, INFO and
+//! SENTINEL.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use nodesync_base::clock::Now;
+use nodesync_base::types::{MemberChange, Unknown};
+use nodesync_protocol::{Migration, NodeRequest, Reply};
+use nodesync_store::{Pending, ReaderJob, Store};
+
+use super::{OTHER_RIGHTS, must_await_progress, waiting_time};
+use crate::connection::{Connection, Next};
+use crate::discovery::sentinel::ELECTION_WAIT_MAX;
+use crate::feed::{Followed, Following, NO_FEED};
+use crate::node_view::{NodeView, Signal};
+use crate::wait::{SyncWait, Wait};
+
+/// The most times that MEMBER repeats its change without an event, within the request time-out.
+const MEMBER_RETRIES: u32 = 20;
+
+/// WAITAOF polls at this interval while the client's eventual writes have not reached the log. No
+/// event reports that they have left this node's backlog, or are synced beside the log.
+const BACKLOG_PAUSE: Duration = Duration::from_millis(20);
+
+/// The time between two looks at a SAVE.
+const SAVE_PAUSE: Duration = Duration::from_millis(10);
+
+/// The event that a command waits for. Unlike a read or a write, it has no answer in flight.
+pub(crate) enum AwaitedEvent {
+    /// WAIT: enough other nodes hold the writes.
+    Replicas(Wait),
+    /// WAITAOF: enough nodes have synced the writes.
+    Syncs(Box<SyncWait>),
+    /// INFO: a reader thread has visited all keys.
+    KeySizes(Pending<Reply>),
+    /// CHANGES: a key has changed.
+    Change(Box<Following>),
+    /// MEMBER: the change is made, by this time at the latest.
+    Members(MemberChange, Now),
+    /// MIGRATE: the transfer has ended.
+    Migration(Arc<Migration>),
+    /// SAVE: the attempt with this number has ended. If the flag is false, the attempt only needs
+    /// to have taken its snapshot.
+    Save(i64, bool),
+}
+
+impl AwaitedEvent {
+    /// Ends the command if the event has come.
+    pub fn poll(&mut self, connection: &mut Connection, view: &impl NodeView) -> Option<Next> {
+        match self {
+            AwaitedEvent::Replicas(wait) => {
+                view.wake_at(&Signal::Replicas(*wait));
+                let Some(holding) = wait.result(waiting_time(view), &view.status()) else {
+                    return connection.sleep_until(wait.deadline);
+                };
+                connection.end_wait(view, Reply::Integer(holding));
+                None
+            }
+            AwaitedEvent::Syncs(sync) => await_syncs(connection, view, sync),
+            AwaitedEvent::KeySizes(info) => match info.take() {
+                Some(reply) => connection.reply(view, reply),
+                None => connection.sleep_until_woken(view),
+            },
+            AwaitedEvent::Change(following) => follow(connection, view, following),
+            AwaitedEvent::Members(change, deadline) => {
+                change_members(connection, view, change, *deadline)
+            }
+            AwaitedEvent::Save(number, waits) => {
+                match view.answer(connection.profile(), &NodeRequest::SaveResult(*number, *waits)) {
+                    Reply::Null => connection.sleep_until(view.now() + SAVE_PAUSE),
+                    reply => connection.reply(view, reply),
+                }
+            }
+            AwaitedEvent::Migration(migration) => match view.migrate(migration) {
+                Some(reply) => connection.reply(view, reply),
+                None => connection.sleep_until_woken(view),
+            },
+        }
+    }
+}
+
+fn await_syncs(
+    connection: &mut Connection,
+    view: &impl NodeView,
+    sync: &mut SyncWait,
+) -> Option<Next> {
+    let before = sync.synced(&view.status());
+    let (is_here, holders) = before;
+    let has_holders = holders >= sync.wait.replicas;
+    if has_holders && (is_here || !sync.is_local) || waiting_time(view) >= sync.wait.deadline {
+        let counts = [i64::from(is_here), holders as i64];
+        connection.end_wait(view, Reply::Array(counts.map(Reply::Integer).into()));
+        return None;
+    }
+    if sync.undrained.is_some() {
+        view.wake_at(&Signal::Change);
+        return connection.sleep_until(sync.wait.deadline.min(view.now() + BACKLOG_PAUSE));
+    }
+    // If enough replicas have synced, only this node's own sync is missing.
+    let replicas = if has_holders { 0 } else { sync.wait.replicas };
+    view.wake_at(&Signal::Replicas(Wait { replicas, ..sync.wait }));
+    // The event may have come just before the client has registered.
+    if sync.synced(&view.status()) != before {
+        return None;
+    }
+    connection.sleep_until(sync.wait.deadline)
+}
+
+/// Lets a reader thread add the section `Keysizes` to the other sections of INFO.
+pub(crate) fn add_key_sizes(view: &impl NodeView, mut info: Reply) -> AwaitedEvent {
+    let clock = view.clock();
+    let (mut job, pending) = ReaderJob::new(move |store: &Store| {
+        if let Reply::Verbatim(text) = &mut info {
+            text.push_str(if text.is_empty() { "# Keysizes\r\n" } else { "\r\n# Keysizes\r\n" });
+            text.push_str(&store.newest_view(clock).key_sizes());
+        }
+        info
+    });
+    job.is_long = true;
+    view.submit_read(job);
+    AwaitedEvent::KeySizes(pending)
+}
+
+fn follow(
+    connection: &mut Connection,
+    view: &impl NodeView,
+    following: &mut Following,
+) -> Option<Next> {
+    view.wake_at(&Signal::Change);
+    let since = following.since.map(|since| since.index);
+    let page = view.changes(since, following.count);
+    // Check the rights after the page is read: so no page holds changes from after their loss.
+    let reply = match page {
+        _ if connection.state.has_other_rights() => Reply::error(OTHER_RIGHTS),
+        None => Reply::error(NO_FEED),
+        Some(page) => match following.take(waiting_time(view), page) {
+            Followed::Done(reply) => reply,
+            Followed::More => return Some(Next::Yield),
+            Followed::Nothing => return connection.sleep_until(following.deadline),
+        },
+    };
+    connection.end_wait(view, reply);
+    connection.done(view)
+}
+
+fn change_members(
+    connection: &mut Connection,
+    view: &impl NodeView,
+    change: &MemberChange,
+    deadline: Now,
+) -> Option<Next> {
+    // Each wake-up proposes the change again: it may have been lost with a leader, or refused
+    // while another change was uncommitted. A learner's promotion is an applied entry, too.
+    view.wake_at(&Signal::Progress);
+    let reply = match view.change_members(change) {
+        Some(reply) => reply,
+        None if view.is_stopping() => Reply::Unserved(Unknown::Stopped.into()),
+        None if view.now() >= deadline => Reply::Unserved(Unknown::TimedOut.into()),
+        None => {
+            // On an idle cluster a refusal may end without an event on this node, as when the
+            // leader gives up a transfer of its leadership.
+            let retry_at = deadline.min(view.now() + connection.request_timeout / MEMBER_RETRIES);
+            return connection.sleep_until(retry_at);
+        }
+    };
+    connection.end_wait(view, reply);
+    connection.done(view)
+}
+
+/// Answers a question of SENTINEL, or holds it during an election.
+pub(crate) fn await_master(
+    connection: &mut Connection,
+    view: &impl NodeView,
+    asked: NodeRequest,
+) -> Option<Next> {
+    let deadline = connection.launched + ELECTION_WAIT_MAX;
+    let is_electing = || {
+        let status = view.status();
+        status.quorum && status.live_leader.is_none()
+    };
+    if waiting_time(view) < deadline && must_await_progress(view, is_electing) {
+        return connection.hold_request(asked, deadline);
+    }
+    let reply = view.answer(connection.profile(), &asked);
+    connection.end_wait(view, reply);
+    connection.done(view)
+}

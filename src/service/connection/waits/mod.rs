@@ -1,0 +1,358 @@
+//! A connection has one state: what its oldest run, or its request to the node, waits for.
+//!
+//! Each kind of wait is a small state machine with two steps. `poll` goes on as far as it can, and
+//! may ask the shell for a request. `take` takes the answer to that request. Both return the front
+//! end's next task, or `None` to be polled again at once. A wait ends by giving its result to the
+//! connection, which writes the replies and becomes idle.
+//!
+//! | module | waits for |
+//! |---|---|
+//! | `admission` | the end of CLIENT PAUSE, of the node's start, or of a lack of memory |
+//! | `writing` | the commit of a write, or the stamps of eventual writes |
+//! | `reading`, `read_pass` | a ReadIndex, and then executes the reads |
+//! | `read_tasks`, `cold_window` | reader threads, which load cold values and run slow reads |
+//! | `scripting` | a job of scripts |
+//! | `node_requests` | chooses the wait of a command that only the node can answer |
+//! | `popping`, `searching`, `events`, `exchange` | the results of such commands |
+//! | `rdb`, `psync` | the pieces of an RDB file, and the stream for a replica of Redis |
+//! | `shell_requests`, `routing`, `retrying` | the final answer to a wait's request |
+
+pub mod admission;
+pub mod cold_window;
+mod events;
+mod exchange;
+mod node_requests;
+pub mod popping;
+mod psync;
+mod rdb;
+mod read_pass;
+pub mod read_tasks;
+pub mod reading;
+pub mod retrying;
+pub mod routing;
+pub mod scripting;
+mod searching;
+mod shell_requests;
+pub mod writing;
+
+use std::mem;
+
+use nodesync_base::clock::Now;
+use nodesync_base::types::{Rejected, Unserved};
+use nodesync_protocol::{NodeRequest, Reply, Unblocked};
+
+use self::cold_window::ColdWindow;
+use self::events::AwaitedEvent;
+use self::exchange::Exchange;
+use self::popping::PopWait;
+use self::psync::PsyncWait;
+use self::rdb::RdbTransfer;
+use self::reading::ReadWait;
+use self::scripting::JobWait;
+use self::searching::SearchWait;
+use self::writing::{StampWait, WriteWait};
+use super::runs::phase::{Phase, SentAs};
+use super::{Connection, Next};
+use crate::completion::ClientAnswer;
+use crate::forwarding::forwarded::ForwardedRequest;
+use crate::node_view::{NodeView, RunKind, Signal};
+use crate::shell::Request;
+
+/// The reply to a command whose wait CLIENT UNBLOCK has ended with an error.
+const UNBLOCKED: &str = "UNBLOCKED client unblocked via CLIENT UNBLOCK";
+
+/// The reply to a command whose user has got other rights while it waited.
+const OTHER_RIGHTS: &str = "NOPERM the rights of this user have changed: ask again";
+
+/// What a connection waits for.
+#[derive(Default)]
+pub(crate) enum Wait {
+    /// The connection takes its next requests.
+    #[default]
+    Idle,
+    /// The wait has left the connection for one of its steps: see [`Connection::step`].
+    Stepping,
+    /// The connection closes without a reply.
+    Closing,
+
+    /// The oldest run is launched, and begins one of the next four waits once the node admits it.
+    Launched,
+    Read(ReadWait),
+    Write(WriteWait),
+    Stamp(StampWait),
+    Job(JobWait),
+
+    /// This request is answered, or begins one of the next waits, once the node admits it.
+    NodeRequest(Box<NodeRequest>),
+    /// A command needs to know the cluster's feature level.
+    Level,
+    Pop(Box<PopWait>),
+    Search(Box<SearchWait>),
+    Rdb(RdbTransfer),
+    Psync(Box<PsyncWait>),
+    Event(AwaitedEvent),
+    Exchange(Exchange),
+
+    /// A reader thread writes the next part of a reply.
+    ColdWindow(Box<ColdWindow>),
+    /// A long request needs working memory before more of it is read.
+    Memory,
+    /// The client has sent a wrong password, and is delayed before it gets the error.
+    WrongPassword,
+}
+
+impl Wait {
+    /// The wait of a run that was sent early in this way.
+    pub fn for_answer(way: &SentAs) -> Wait {
+        match way {
+            SentAs::ReadIndex => Wait::Read(ReadWait::Strong),
+            SentAs::Log(commands) => Wait::Write(WriteWait::Whole(commands.clone())),
+            SentAs::Job(_) => Wait::Job(JobWait::default()),
+            SentAs::Exclusive => unreachable!("no run is sent early like that"),
+        }
+    }
+
+    /// Continues the wait.
+    #[inline]
+    fn poll(&mut self, connection: &mut Connection, view: &impl NodeView) -> Option<Next> {
+        match self {
+            Wait::Launched => self.begin_run(connection, view),
+            Wait::Read(read) => read.poll(connection, view),
+            Wait::Write(write) => write.poll(connection, view),
+            Wait::Stamp(stamp) => stamp.poll(),
+            Wait::Job(job) => job.poll(connection, view),
+            Wait::NodeRequest(_) => self.begin_node_request(connection, view),
+            Wait::Level => admission::await_level(connection, view),
+            Wait::Pop(pop) => pop.poll(connection, view),
+            Wait::Search(search) => search.poll(connection, view),
+            Wait::Rdb(transfer) => transfer.poll(connection, view),
+            Wait::Psync(replica) => replica.poll(connection, view),
+            Wait::Event(event) => event.poll(connection, view),
+            Wait::ColdWindow(window) => window.poll(connection, view),
+            Wait::Memory => admission::await_memory(connection, view),
+            Wait::WrongPassword => admission::delay_wrong_password(connection, view),
+            Wait::Closing => Some(Next::Close),
+            Wait::Idle | Wait::Stepping | Wait::Exchange(_) => {
+                unreachable!("this wait has nothing to continue")
+            }
+        }
+    }
+
+    /// Takes the answer to the wait's request. The next request comes only from the next poll.
+    #[inline]
+    fn take(
+        &mut self,
+        connection: &mut Connection,
+        view: &impl NodeView,
+        answer: ClientAnswer<'_>,
+    ) -> Option<Next> {
+        match self {
+            Wait::Read(read) => read.take(connection, view, answer),
+            Wait::Write(write) => write.take(connection, view, answer),
+            Wait::Stamp(stamp) => stamp.take(connection, view, &answer),
+            Wait::Job(job) => job.take(connection, view, answer),
+            Wait::Level => admission::take_level(connection, view, &answer),
+            Wait::Pop(pop) => pop.take(connection, view, answer),
+            Wait::Search(search) => search.take(connection, view, answer),
+            Wait::Rdb(_) => RdbTransfer::take(connection, view, &answer),
+            Wait::Psync(replica) => replica.take(connection, view, &answer),
+            Wait::Exchange(exchange) => exchange.take(connection, view, answer),
+            _ => unreachable!("this wait has made no request"),
+        }
+    }
+
+    /// Begins the wait of the launched run, unless the node holds it back.
+    #[inline]
+    fn begin_run(&mut self, connection: &mut Connection, view: &impl NodeView) -> Option<Next> {
+        if let Some(hold) = admission::hold_of_run(connection, view) {
+            return hold.apply_to_run(connection, view);
+        }
+        let mut read = match connection.run().kind() {
+            RunKind::Read => ReadWait::Strong,
+            RunKind::LocalRead => ReadWait::Local,
+            RunKind::Write => {
+                let (write, next) = WriteWait::begin(connection, view);
+                *self = Wait::Write(write);
+                return next;
+            }
+            RunKind::Stamp => {
+                *self = Wait::Stamp(StampWait::new(connection, view));
+                return None;
+            }
+            RunKind::Script => {
+                *self = Wait::Job(JobWait::default());
+                return None;
+            }
+        };
+        let next = read.poll(connection, view);
+        *self = Wait::Read(read);
+        next
+    }
+
+    /// Undoes the wait's registrations at the node, because the client has left.
+    pub fn leave(&self, view: &impl NodeView) {
+        match self {
+            Wait::Pop(pop) if let Some(id) = pop.blocked_id() => view.leave_queues(id),
+            Wait::Psync(replica) => replica.leave(view),
+            _ => {}
+        }
+    }
+
+    /// True if the run's reads are executed as soon as their ReadIndex comes.
+    pub fn awaits_read_index(&self) -> bool {
+        matches!(self, Wait::Read(ReadWait::Strong))
+    }
+
+    /// True while a reader thread works on the next reply.
+    pub fn awaits_reader(&self) -> bool {
+        matches!(self, Wait::ColdWindow(_) | Wait::Read(ReadWait::Readers { .. }))
+    }
+
+    /// The memory that the wait holds for its commands.
+    #[inline]
+    pub fn own_bytes(&self) -> usize {
+        match self {
+            Wait::Stamp(stamp) => stamp.own_bytes(),
+            Wait::Pop(pop) => pop.own_bytes(),
+            _ => 0,
+        }
+    }
+}
+
+/// The transitions between waits.
+impl Connection {
+    /// Runs one step of the wait, which needs the whole connection. The wait goes on afterwards,
+    /// unless the step has ended it or has begun another wait.
+    #[inline(always)]
+    fn step(
+        &mut self,
+        step: impl FnOnce(&mut Wait, &mut Connection) -> Option<Next>,
+    ) -> Option<Next> {
+        let mut wait = mem::replace(&mut self.wait, Wait::Stepping);
+        let next = step(&mut wait, self);
+        if matches!(self.wait, Wait::Stepping) {
+            mem::swap(&mut self.wait, &mut wait);
+        }
+        next
+    }
+
+    /// Replaces the connection's wait. The new wait is polled next.
+    #[inline]
+    pub(super) fn begin_wait(&mut self, wait: Wait) -> Option<Next> {
+        self.wait = wait;
+        None
+    }
+
+    /// Begins the turn of a run that was launched early, and may have its answer already.
+    pub(super) fn resume(&mut self, view: &impl NodeView) -> Option<Next> {
+        let phase = self.runs.resume();
+        self.forbid_caching_linked();
+        // An unsent run begins like any other.
+        let way = phase.way()?;
+        if matches!(way, SentAs::Log(_)) && self.has_tracked_writes() {
+            self.own_changes = Some(Vec::new());
+        }
+        self.launched = self.run().launched_early_at.unwrap_or(self.launched);
+        self.wait = Wait::for_answer(way);
+        match phase {
+            Phase::Sent(request) => self.runs.await_answer(request),
+            Phase::Answered(_, answer) => return self.take(view, answer),
+            _ => {}
+        }
+        None
+    }
+
+    /// Writes the output. Once it is written, waits for the next window of a reply that a reader
+    /// thread or another group produces.
+    #[cold]
+    pub(super) fn flush_or_await_window(&mut self) -> Option<Next> {
+        if let Some(reply) = self.responder.take_cold() {
+            return self.begin_wait(Wait::ColdWindow(Box::new(ColdWindow::new(reply))));
+        }
+        let Some(id) = self.responder.writer().awaited_remote() else { return Some(Next::Flush) };
+        self.wait = Wait::Exchange(Exchange::Window);
+        Some(Next::Ask(Request::Forwarded(ForwardedRequest::Window(id, self.profile().protocol))))
+    }
+
+    /// Lets the client get its earlier replies before it waits.
+    pub(super) fn after_flush(&mut self, wait: Next) -> Next {
+        if self.responder.new_output() == 0 {
+            return wait;
+        }
+        // A client that does not read would miss its turn, and hold up the queue.
+        self.memory_place.leave();
+        Next::Flush
+    }
+
+    /// Sleeps until the node wakes the client, but at most until this time.
+    fn sleep_until(&mut self, until: Now) -> Option<Next> {
+        Some(self.after_flush(Next::Wait(until)))
+    }
+
+    /// Sleeps while another thread works for the client. That work has time-outs of its own, so the
+    /// time only has to be far.
+    fn sleep_until_woken(&mut self, view: &impl NodeView) -> Option<Next> {
+        self.sleep_until(view.now() + self.request_timeout)
+    }
+
+    /// Sleeps until this time at the latest, and then begins this request anew.
+    fn hold_request(&mut self, request: NodeRequest, until: Now) -> Option<Next> {
+        self.wait = Wait::NodeRequest(Box::new(request));
+        self.sleep_until(until)
+    }
+
+    /// Closes the connection without a reply to the commands that wait.
+    fn disconnect(&mut self) -> Option<Next> {
+        self.retry = None;
+        self.begin_wait(Wait::Closing)
+    }
+
+    /// Counts the time of a wait that has just given its result to the connection.
+    fn done(&mut self, view: &impl NodeView) -> Option<Next> {
+        self.note_time(view);
+        None
+    }
+
+    /// Ends a request to the node with this reply.
+    fn reply(&mut self, view: &impl NodeView, reply: Reply) -> Option<Next> {
+        self.finish_ask(reply);
+        self.done(view)
+    }
+
+    /// Ends the wait for an event with this reply, unless CLIENT UNBLOCK wants an error.
+    fn end_wait(&mut self, view: &impl NodeView, reply: Reply) {
+        let is_error = view.unblocked() == Some(Unblocked::WithError);
+        view.end_wait();
+        self.finish_ask(if is_error { Reply::error(UNBLOCKED) } else { reply });
+    }
+
+    /// True if this refusal closes the connection instead. Only that makes a client of Sentinel ask
+    /// for the master again, and a worker of Celery even exits after an error.
+    fn must_rediscover(&self, view: &impl NodeView, unserved: Unserved) -> bool {
+        unserved == Rejected::NoQuorum.into() && view.must_rediscover(self.profile())
+    }
+
+    /// Does the bookkeeping for a run that is not served.
+    fn note_unserved(&mut self, view: &impl NodeView, unserved: Unserved) {
+        if unserved.is_oom() {
+            view.count_refused_for_memory(self.run().command_count() as u64);
+        }
+        self.end_tracked_writes(view);
+    }
+}
+
+/// True if the node `lags`. Its next [`Signal::Progress`] then wakes the client.
+#[inline]
+fn must_await_progress(view: &impl NodeView, lags: impl Fn() -> bool) -> bool {
+    if !lags() {
+        return false;
+    }
+    view.wake_at(&Signal::Progress);
+    // The event may have come just before the client has registered.
+    lags()
+}
+
+/// The time for a client that waits. If CLIENT UNBLOCK or a stop ends its wait, its time is over.
+fn waiting_time(view: &impl NodeView) -> Now {
+    if view.is_stopping() || view.unblocked().is_some() { Now(u64::MAX) } else { view.now() }
+}

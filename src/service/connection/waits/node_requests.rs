@@ -1,0 +1,213 @@
+//! Some commands need neither the log nor the store's keys, but the node itself: INFO, WAIT, BLPOP,
+//! PSYNC, CONFIG SET. Such a command becomes a [`NodeRequest`]. This file answers it at once if the
+//! node can, and otherwise begins the wait that it needs.
+
+use std::mem;
+use std::time::Duration;
+
+use nodesync_base::types::glob::Glob;
+use nodesync_protocol::{NodeRequest, Reply};
+
+use super::events::{AwaitedEvent, add_key_sizes, await_master};
+use super::exchange::{Exchange, ask_groups, configure, propose};
+use super::popping::PopWait;
+use super::psync::PsyncWait;
+use super::rdb::RdbTransfer;
+use super::searching::SearchWait;
+use super::{Wait, admission};
+use crate::connection::{Connection, Next};
+use crate::feed::Following;
+use crate::forwarding::forwarded::{
+    ChangesQuery, ForwardedRequest, ListenRequest, RoutedCommand, SubscribersQuery,
+};
+use crate::node_view::{NodeView, layout_revision};
+use crate::pubsub::notifications::keyspace_topics;
+use crate::shell::Request;
+use crate::wait::{self, SyncWait};
+
+const ONE_GROUP: &str = "ERR this cluster has one group: start another one with --extend";
+
+impl Wait {
+    /// Answers the request of a [`Wait::NodeRequest`], or begins the wait that it needs.
+    #[inline(never)]
+    pub(super) fn begin_node_request(
+        &mut self,
+        connection: &mut Connection,
+        view: &impl NodeView,
+    ) -> Option<Next> {
+        let Wait::NodeRequest(request) = mem::take(self) else {
+            unreachable!("the caller has matched it");
+        };
+        let request = *request;
+        if let Some(hold) = admission::hold_of_request(connection, view, &request) {
+            return hold.apply_to_request(connection, view, request);
+        }
+        *self = match request {
+            NodeRequest::Level => Wait::Level,
+            NodeRequest::Wait { replicas, timeout_ms } => {
+                let now = view.now();
+                let status = view.status();
+                let wait =
+                    wait::Wait::new(now, &status, replicas, timeout_ms, connection.request_timeout);
+                Wait::Event(AwaitedEvent::Replicas(wait))
+            }
+            NodeRequest::WaitAof { is_local, replicas, timeout_ms } => {
+                let now = view.now();
+                let status = view.status();
+                let wait =
+                    wait::Wait::new(now, &status, replicas, timeout_ms, connection.request_timeout);
+                let undrained =
+                    status.undrained.filter(|_| connection.has_stamped).map(|(_, newest)| newest);
+                Wait::Event(AwaitedEvent::Syncs(Box::new(SyncWait { wait, is_local, undrained })))
+            }
+            NodeRequest::Info { ref sections, .. }
+                if view.store().is_some() && sections.iter().any(|name| name == "keysizes") =>
+            {
+                Wait::Event(add_key_sizes(view, view.answer(connection.profile(), &request)))
+            }
+            NodeRequest::ChangeMembers(change) => {
+                Wait::Event(AwaitedEvent::Members(change, view.now() + connection.request_timeout))
+            }
+            NodeRequest::Migrate(migration) => Wait::Event(AwaitedEvent::Migration(migration)),
+            NodeRequest::Search(call) => Wait::Search(Box::new(SearchWait::new(call))),
+            NodeRequest::Pop { pop, timeout, is_strong } => {
+                Wait::Pop(Box::new(PopWait::new(pop, view.now(), timeout, is_strong)))
+            }
+            NodeRequest::Changes { .. } => return self.begin_changes(connection, view, request),
+            NodeRequest::Rdb(it) => return self.after_read(Wait::Rdb(RdbTransfer::new(it))),
+            NodeRequest::Psync(it) => return self.after_read(Wait::Psync(PsyncWait::new(*it))),
+            NodeRequest::Save { waits, .. } => match view.answer(connection.profile(), &request) {
+                Reply::Integer(number) => Wait::Event(AwaitedEvent::Save(number, waits)),
+                error => return connection.reply(view, error),
+            },
+            NodeRequest::ChangeUsers(commands) | NodeRequest::Follow(commands) => {
+                return self.exchange(Exchange::Administer, propose(commands));
+            }
+            NodeRequest::AclFile { saves } => {
+                let purpose = if saves { Exchange::SaveUsers } else { Exchange::Administer };
+                return match view.answer(connection.profile(), &request) {
+                    Reply::Bulk(it) => self.exchange(purpose, propose(it.to_vec().into())),
+                    error => connection.reply(view, error),
+                };
+            }
+            NodeRequest::ChangePolicy { command, others } => {
+                configure(connection, view, &others.before);
+                return self.exchange(Exchange::ChangePolicy(others), propose(command));
+            }
+            NodeRequest::MoveSlots(_) if layout_revision(view) == 0 => {
+                return connection.reply(view, Reply::error(ONE_GROUP));
+            }
+            NodeRequest::MoveSlots(step) => {
+                let forwarded = ForwardedRequest::Write(RoutedCommand::decode_all(&step));
+                let ask = Some(Next::Ask(Request::Forwarded(forwarded)));
+                return self.exchange(Exchange::Administer, ask);
+            }
+            NodeRequest::Sentinel(asked) if asked.chooses_node() => {
+                return await_master(connection, view, request);
+            }
+            request => return self.answer(connection, view, request),
+        };
+        None
+    }
+
+    /// Answers a request at once, unless it concerns the other groups too.
+    fn answer(
+        &mut self,
+        connection: &mut Connection,
+        view: &impl NodeView,
+        request: NodeRequest,
+    ) -> Option<Next> {
+        if let NodeRequest::Listen(listening, reply) = request {
+            // A client that has stopped listening would take a late message for a reply.
+            view.listen(&listening, &mut |push| _ = connection.push(push));
+            let has_groups = layout_revision(view) > 0;
+            if listening.begins && has_groups && keyspace_topics(&listening).is_some() {
+                let forwarded = ListenRequest::Notifications(reply);
+                return self.exchange(Exchange::AskGroups, ask_groups(forwarded));
+            }
+            connection.finish_ask(reply);
+            return None;
+        }
+        if let Some(forwarded) = for_all_groups(connection, view, &request) {
+            return self.exchange(Exchange::AskGroups, ask_groups(forwarded));
+        }
+        let reply = view.answer(connection.profile(), &request);
+        if let (NodeRequest::Track(tracking), true) = (request, reply == Reply::OK) {
+            connection.state.set_tracking(tracking);
+        }
+        connection.finish_ask(reply);
+        if view.has_closed_itself() {
+            connection.state.close();
+        }
+        connection.done(view)
+    }
+
+    fn begin_changes(
+        &mut self,
+        connection: &mut Connection,
+        view: &impl NodeView,
+        asked: NodeRequest,
+    ) -> Option<Next> {
+        // The call may block, so the client gets its earlier replies first.
+        if matches!(asked, NodeRequest::Changes { cluster: Some(_), .. })
+            && connection.responder.new_output() > 0
+        {
+            return connection.hold_request(asked, view.now());
+        }
+        let NodeRequest::Changes {
+            database,
+            since,
+            cluster,
+            pattern,
+            in_commands,
+            count,
+            block_ms,
+        } = asked
+        else {
+            unreachable!("the caller has matched it");
+        };
+        let deadline = view.now() + Duration::from_millis(block_ms).min(connection.request_timeout);
+        if let Some(since) = cluster {
+            let query = ChangesQuery { database, pattern, in_commands, count: count as u32 };
+            let forwarded = ListenRequest::Changes { since, query, until: deadline };
+            return self.exchange(Exchange::FollowCluster, ask_groups(forwarded));
+        }
+        let pattern = pattern.map(|pattern| Glob::new(&pattern));
+        let following =
+            Following { database, since, count, pattern, in_commands, deadline, group: None };
+        *self = Wait::Event(AwaitedEvent::Change(Box::new(following)));
+        None
+    }
+
+    /// Begins a wait with a ReadIndex.
+    fn after_read(&mut self, wait: Wait) -> Option<Next> {
+        *self = wait;
+        Some(Next::Ask(Request::Read))
+    }
+
+    fn exchange(&mut self, exchange: Exchange, ask: Option<Next>) -> Option<Next> {
+        *self = Wait::Exchange(exchange);
+        ask
+    }
+}
+
+/// The request that answers a request for all groups, if it is one of PUBSUB, or CONFIG SET of
+/// `notify-keyspace-events`. The latter is done here, and only its reply waits.
+fn for_all_groups(
+    connection: &Connection,
+    view: &impl NodeView,
+    request: &NodeRequest,
+) -> Option<ListenRequest> {
+    // A slot-aware client asks each node itself.
+    if layout_revision(view) == 0 || connection.profile().is_slot_aware() {
+        return None;
+    }
+    match request {
+        NodeRequest::Configure(changes)
+            if changes.iter().any(|(name, _)| *name == "notify-keyspace-events") =>
+        {
+            Some(ListenRequest::Notifications(view.answer(connection.profile(), request)))
+        }
+        request => SubscribersQuery::of(request).map(ListenRequest::Subscribers),
+    }
+}

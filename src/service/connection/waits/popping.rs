@@ -1,0 +1,354 @@
+//! The wait of BLPOP and its relatives.
+//!
+//! An element that is there is popped by an ordinary write. Otherwise the client joins the queues
+//! of its keys, and the node pops for it: see [`pops`](crate::blocking::pops).
+
+use std::mem;
+use std::sync::Arc;
+use std::time::Duration;
+
+use nodesync_base::clock::Now;
+use nodesync_base::types::{Awaited, Failure, Key, Outcome, Reserved};
+use nodesync_base::values::cold;
+use nodesync_commands::Command;
+use nodesync_protocol::{BlockingPop, Reply, Unblocked};
+use nodesync_raft::replica::timeouts::commit_timeout;
+use nodesync_store::slot::slot_number;
+use nodesync_store::{ReadPosition, RunningRead, ServedSizes, Store, read_work};
+
+use super::{UNBLOCKED, waiting_time};
+use crate::blocking::pops::{BlockedId, PopState, Popped, blocked_bytes};
+use crate::completion::ClientAnswer;
+use crate::connection::caching::NO_OWN_ENTRIES;
+use crate::connection::{Connection, Next};
+use crate::node_view::NodeView;
+use crate::shell::Request;
+
+/// A client whose time is over while a pop for it is under way waits for that outcome, but no
+/// longer than this. Otherwise the element would have to go back. It is enough for a new leader.
+const WAIT_MAX: Duration = Duration::from_millis(500);
+
+/// Redis's reply to the blocked clients of a master that becomes a replica.
+const BECAME_REPLICA: &str =
+    "UNBLOCKED force unblock from blocking operation, instance state changed (master -> replica?)";
+
+/// A client's blocking pop.
+pub(crate) struct PopWait {
+    pop: Arc<BlockingPop>,
+    /// `None`: it waits for ever.
+    deadline: Option<Now>,
+    stage: PopStage,
+    /// True once it has counted as blocked.
+    has_waited: bool,
+    /// True until the first request of a consumer, which is due also without an element.
+    must_ask: bool,
+    /// True until a strong XREAD has asked for a tick.
+    may_tick: bool,
+    /// True if a source or a fence ends the wait. An XREAD that begins under one waits, as at a
+    /// replica of Redis.
+    needs_master: bool,
+}
+
+enum PopStage {
+    /// The keys must be looked at. `is_sure` if this node knows all elements that were there when
+    /// the command came.
+    Look { is_sure: bool },
+    /// A reader thread looks at the cold streams of an XREAD.
+    Reading(Box<RunningRead>),
+    /// It has found no element, and this node's store would not know better.
+    Missed,
+    /// The client is in the queues of its keys.
+    Queued(BlockedId),
+    /// Its time is over, but a pop for it is under way. It waits until this time.
+    Overdue(BlockedId, Now),
+}
+
+impl PopWait {
+    pub fn new(
+        pop: Arc<BlockingPop>,
+        now: Now,
+        wait_max: Option<Duration>,
+        is_strong: bool,
+    ) -> PopWait {
+        let deadline = wait_max.map(|wait_max| now + wait_max);
+        let stage = PopStage::Look { is_sure: !is_strong };
+        let must_ask = pop.is_of_consumer();
+        let (may_tick, needs_master) = (is_strong, !pop.only_reads());
+        PopWait { pop, deadline, stage, has_waited: false, must_ask, may_tick, needs_master }
+    }
+
+    /// The memory of the pop, with its entries in queues.
+    pub fn own_bytes(&self) -> usize {
+        size_of::<PopWait>() + self.pop.own_bytes() + blocked_bytes(&self.pop)
+    }
+
+    /// The client's place in the queues of keys, until it has taken the element that it got.
+    pub fn blocked_id(&self) -> Option<BlockedId> {
+        let (PopStage::Queued(id) | PopStage::Overdue(id, _)) = self.stage else { return None };
+        Some(id)
+    }
+
+    /// Continues the pop.
+    pub fn poll(&mut self, connection: &mut Connection, view: &impl NodeView) -> Option<Next> {
+        match self.stage {
+            PopStage::Look { is_sure } => self.look(connection, view, is_sure),
+            PopStage::Reading(ref read) if !read.is_ready() => connection.sleep_until_woken(view),
+            PopStage::Reading(_) => self.finish_read(connection, view),
+            PopStage::Missed => self.join_queues(view, false),
+            PopStage::Queued(id) => self.wait_in_queues(connection, view, id),
+            PopStage::Overdue(id, until) => match view.pop_state(id, true) {
+                PopState::Popped(popped) => end_with(connection, view, popped),
+                PopState::Forwarded if waiting_time(view) < Now(u64::MAX) => {
+                    Some(connection.after_flush(Next::WaitWhileOpen(None)))
+                }
+                PopState::UnderWay | PopState::Forwarded if view.now() < until => {
+                    Some(connection.after_flush(Next::WaitWhileOpen(Some(until))))
+                }
+                PopState::UnderWay | PopState::Forwarded | PopState::Nothing | PopState::Denied => {
+                    view.leave_queues(id);
+                    end_without_element(connection, view)
+                }
+            },
+        }
+    }
+
+    /// Takes the answer to an attempt, or to a ReadIndex.
+    pub fn take(
+        &mut self,
+        connection: &mut Connection,
+        view: &impl NodeView,
+        answer: ClientAnswer<'_>,
+    ) -> Option<Next> {
+        let has_popped = matches!(answer, ClientAnswer::Outcomes(..));
+        let popped = match answer {
+            ClientAnswer::Outcomes(mut outcomes, _) => outcomes.pop().unwrap_or(Outcome::Nil),
+            ClientAnswer::Unserved(unserved) => Outcome::Failed(Failure::Unserved(unserved)),
+            _ => Outcome::Nil,
+        };
+        if self.finish_unless_nil(connection, view, popped) {
+            return connection.done(view);
+        }
+        let has_missed = has_popped && needs_log(view, &self.pop);
+        self.stage = if has_missed { PopStage::Missed } else { PopStage::Look { is_sure: true } };
+        connection.note_time(view);
+        None
+    }
+
+    fn look(
+        &mut self,
+        connection: &mut Connection,
+        view: &impl NodeView,
+        is_sure: bool,
+    ) -> Option<Next> {
+        if self.has_waited && connection.refuse_unpermitted(&self.pop) {
+            return count_wait(connection, view);
+        }
+        if is_sure && self.pop.only_reads() && !needs_log(view, &self.pop) {
+            let meets_overdue =
+                |it: &Store| it.overdue().is_read_by(&self.pop.command, view.clock());
+            if self.may_tick && view.store().is_some_and(meets_overdue) {
+                self.may_tick = false;
+                return Some(Next::Ask(Request::ReadAfterTick));
+            }
+            return self.read(connection, view);
+        }
+        // Its own pop could take an element that is on its way to an earlier client.
+        if !self.must_ask && is_behind_others(view, &self.pop) {
+            return self.join_queues(view, true);
+        }
+        if mem::take(&mut self.must_ask) || needs_log(view, &self.pop) || may_pop(view, &self.pop) {
+            Some(Next::Ask(Request::Write(self.pop.command.clone())))
+        } else if is_sure {
+            self.join_queues(view, false)
+        } else {
+            // An element may be in the log that this node has not applied yet.
+            Some(Next::Ask(Request::Read))
+        }
+    }
+
+    /// Runs an XREAD, on a reader thread if it is slow or needs the disk.
+    fn read(&mut self, connection: &mut Connection, view: &impl NodeView) -> Option<Next> {
+        let pop = Arc::clone(&self.pop);
+        let command = pop.decoded();
+        let clock = view.clock();
+        let Some(store) = view.store() else {
+            return self.end_read(connection, view, view.read(&command, clock));
+        };
+        let records = store.applied_view(clock);
+        let work = read_work(&command, ServedSizes(Some(store)));
+        if let Some(outcome) = records.read_at_once(&command, work, || records.read(&command)) {
+            return self.end_read(connection, view, outcome);
+        }
+        let layout = store.layout();
+        let task = records
+            .read_task(&command, ReadPosition { layout: layout.as_ref(), obeys_locks: true });
+        let mut jobs = Vec::new();
+        let read = task.start(Reserved::default(), &mut jobs);
+        jobs.into_iter().for_each(|job| view.submit_read(job));
+        self.stage = PopStage::Reading(Box::new(read));
+        None
+    }
+
+    fn finish_read(&mut self, connection: &mut Connection, view: &impl NodeView) -> Option<Next> {
+        let stage = mem::replace(&mut self.stage, PopStage::Look { is_sure: true });
+        let PopStage::Reading(read) = stage else { unreachable!("the caller has matched it") };
+        let Some(result) = read.finish() else { return None };
+        self.end_read(connection, view, result.unwrap_or(Outcome::OUT_OF_MEMORY))
+    }
+
+    fn end_read(
+        &mut self,
+        connection: &mut Connection,
+        view: &impl NodeView,
+        outcome: Outcome,
+    ) -> Option<Next> {
+        if !self.finish_unless_nil(connection, view, outcome) {
+            return self.join_queues(view, false);
+        }
+        if self.has_waited { count_wait(connection, view) } else { None }
+    }
+
+    fn join_queues(&mut self, view: &impl NodeView, must_ask: bool) -> Option<Next> {
+        self.stage = PopStage::Queued(view.block_on_keys(&self.pop, must_ask));
+        None
+    }
+
+    fn wait_in_queues(
+        &mut self,
+        connection: &mut Connection,
+        view: &impl NodeView,
+        id: BlockedId,
+    ) -> Option<Next> {
+        let is_over = self.deadline.is_some_and(|deadline| view.now() >= deadline);
+        if is_over || view.is_stopping() || view.unblocked().is_some() {
+            let wait_max = commit_timeout(WAIT_MAX, view.status().timeouts.commit);
+            self.stage = PopStage::Overdue(id, view.now() + wait_max);
+            return None;
+        }
+        // Check this after joining the queues: the node wakes their clients at each change of role.
+        let is_replica = view.store().is_some_and(|store| store.following.refuses_writes());
+        self.needs_master |= !is_replica;
+        let has_lost_master = is_replica && self.needs_master;
+        // A pop that is under way may precede the fence in the log. Its client must get the
+        // element, because the log would refuse to put it back.
+        match view.pop_state(id, has_lost_master) {
+            PopState::Popped(popped) => end_with(connection, view, popped),
+            PopState::Nothing if has_lost_master => end_at_replica(connection, view),
+            // The client has left its queues, so the pop begins anew.
+            PopState::Denied => {
+                self.stage = PopStage::Look { is_sure: false };
+                self.has_waited = true;
+                self.must_ask = self.pop.is_of_consumer();
+                None
+            }
+            PopState::Nothing | PopState::UnderWay | PopState::Forwarded => {
+                Some(connection.after_flush(Next::WaitWhileOpen(self.deadline)))
+            }
+        }
+    }
+
+    /// Replies with the outcome of an attempt. False if that has found nothing.
+    fn finish_unless_nil(
+        &mut self,
+        connection: &mut Connection,
+        view: &impl NodeView,
+        outcome: Outcome,
+    ) -> bool {
+        match outcome {
+            Outcome::Nil => {}
+            // From now on `$` means this moment.
+            Outcome::Names(ids) => self.pop = Arc::new(self.pop.behind(&ids)),
+            outcome => {
+                if self.has_waited {
+                    view.end_wait();
+                }
+                connection.finish_pop(Ok(outcome));
+                return true;
+            }
+        }
+        false
+    }
+}
+
+/// Ends the wait with what the node has popped.
+fn end_with(connection: &mut Connection, view: &impl NodeView, popped: Popped) -> Option<Next> {
+    // The element may announce a change of keys that the client caches.
+    if connection.profile().redirect.is_some() {
+        connection.invalidate_before(view, NO_OWN_ENTRIES, false);
+    }
+    connection.finish_pop(popped);
+    count_wait(connection, view)
+}
+
+/// Ends a blocking pop whose time is over.
+fn end_without_element(connection: &mut Connection, view: &impl NodeView) -> Option<Next> {
+    // Nil would mean that there was no element. The client can ask another node.
+    if view.is_stopping() {
+        return connection.disconnect();
+    }
+    let is_error = view.unblocked() == Some(Unblocked::WithError);
+    // For all forms alike, also those whose reply is a single element.
+    let nothing = if is_error { Reply::error(UNBLOCKED) } else { Reply::NullArray };
+    connection.finish_ask(nothing);
+    count_wait(connection, view)
+}
+
+/// Ends a wait as Redis does when it becomes a replica. The closed connection makes the client look
+/// for the new master.
+fn end_at_replica(connection: &mut Connection, view: &impl NodeView) -> Option<Next> {
+    connection.finish_ask(Reply::error(BECAME_REPLICA));
+    connection.state.close();
+    count_wait(connection, view)
+}
+
+/// Counts a pop that has waited, without the time of its wait, as Redis does. Nobody may find
+/// the client served and its command not counted.
+fn count_wait(connection: &mut Connection, view: &impl NodeView) -> Option<Next> {
+    connection.add_time(Duration::ZERO);
+    connection.report(view);
+    view.end_wait();
+    None
+}
+
+/// True if another group owns one of the keys.
+fn is_elsewhere(view: &impl NodeView, pop: &BlockingPop) -> bool {
+    let Some(layout) = view.store().and_then(Store::layout) else { return false };
+    let mut is_elsewhere = false;
+    pop.decoded().for_each_key(&mut |key| is_elsewhere |= !layout.holds(slot_number(key)));
+    is_elsewhere
+}
+
+/// True if the pop takes elements that other clients of this node wait for, and needs another
+/// group.
+fn is_behind_others(view: &impl NodeView, pop: &BlockingPop) -> bool {
+    !pop.only_reads() && is_elsewhere(view, pop) && view.has_blocked_clients(&pop.keys)
+}
+
+/// True if the pop is likely to get an element at once, or an error. False while other clients
+/// are blocked on its keys.
+fn may_pop(view: &impl NodeView, pop: &BlockingPop) -> bool {
+    // The search for idle entries takes too long for a client loop.
+    if pop.only_reads() || pop.claims() {
+        return false;
+    }
+    let count = |(key, awaited): (&Key, &Awaited)| {
+        view.read(&Command::count_awaited(awaited, key), view.clock())
+    };
+    let first = || pop.wants().map(count).find(|count| *count != Outcome::Integer(0));
+    // The entries of a cold stream are counted once the client is in its queue.
+    match cold::without_reads(first).flatten() {
+        Some(Outcome::Integer(_)) => !view.has_blocked_clients(&pop.keys),
+        is_wrong_type => is_wrong_type.is_some(),
+    }
+}
+
+/// True if this node cannot tell whether a pop should wait: another group has its keys, a
+/// transaction has locked one, or the cluster follows a source, and its log would refuse the pop.
+fn needs_log(view: &impl NodeView, pop: &BlockingPop) -> bool {
+    let is_refused = |store: &Store| match pop.only_reads() {
+        true => store.following.is_copying(),
+        false => store.following.refuses_writes(),
+    };
+    let is_locked = |store: &Store| store.groups.locks.is_blocked(&pop.command);
+    is_elsewhere(view, pop) || view.store().is_some_and(|it| is_refused(it) || is_locked(it))
+}

@@ -1,0 +1,363 @@
+//! The wait of PSYNC, which lasts as long as its connection: a ReadIndex, the RDB file of SYNC
+//! unless the replica can resume, and then the feed of CHANGES from that file's index on.
+//!
+//! The next part is written only when the socket has taken the last one. So a slow replica holds up
+//! no write: the feed forgets its changes, and the replica is dropped.
+//!
+//! A tool that sends SYNC gets the same without the line of PSYNC. At a node without a feed its
+//! connection ends after the file.
+
+use std::time::Duration;
+
+use nodesync_base::clock::Now;
+use nodesync_base::types::UnixTime;
+use nodesync_commands::rdb::Encoder;
+use nodesync_protocol::psync::{Psync, SyncFile, acknowledged_offset};
+use nodesync_protocol::{NodeRequest, RdbContent, Renames, Reply};
+
+use super::Wait;
+use super::rdb::{LOOK_INTERVAL, must_end};
+use crate::completion::ClientAnswer;
+use crate::connection::{Connection, Next};
+use crate::feed::{Checkpoint, HistoryId, RedisReplicas, ReplicaStream};
+use crate::node_view::{NodeView, Signal};
+
+/// A replica hears a sign of life after this much silence. By default it gives up after a minute.
+const SILENCE_MAX: Duration = Duration::from_secs(1);
+
+/// The changes that one look at the feed takes, besides the rest of their last entry.
+const PAGE_CHANGES: usize = 1_000;
+
+/// An acknowledgement has about 60 bytes, so an incomplete request of this length is none.
+const REQUEST_BYTES_MAX: usize = 1 << 10;
+
+const NO_FEED: &str = "this node keeps no changes: it needs --feed-memory, also by CONFIG SET";
+
+/// Each of the two would empty itself for a copy of the other.
+const IS_FOLLOWING: &str = "this cluster follows a source, so it feeds no replicas";
+
+/// After a switch back, a Redis may restart with `replicaof` still in its configuration.
+const IS_FENCED: &str = "this cluster is fenced, so a full copy could replace newer data";
+
+const IS_FOREIGN: &str = "the replica is the way back of another cluster, and may have the only \
+    copy of its data. To keep that data, send it REPLICAOF NO ONE. To replace it, then send \
+    REPLICAOF again";
+
+const IS_BEHIND: &str = "the feed no longer has its next changes: is --feed-memory too small?";
+
+/// A replica of Redis, from its PSYNC on.
+pub(crate) struct PsyncWait {
+    asked: Psync,
+    handshake: Handshake,
+    /// The time of the latest bytes for it.
+    spoke_at: Now,
+}
+
+/// How far the reply to PSYNC is.
+enum Handshake {
+    /// Nothing is decided yet.
+    New,
+    /// The node has prepared a full copy since this time.
+    Preparing(Now),
+    /// The replica gets this many further bytes of its copy, and then the stream.
+    Done { history: HistoryId, copy_len: u64, stream: ReplicaStream },
+}
+
+impl PsyncWait {
+    pub fn new(asked: Psync) -> Box<PsyncWait> {
+        Box::new(PsyncWait { asked, handshake: Handshake::New, spoke_at: Now::default() })
+    }
+
+    /// Takes the ReadIndex, after which the node has every write that was acknowledged before.
+    pub fn take(
+        &self,
+        connection: &mut Connection,
+        view: &impl NodeView,
+        answer: &ClientAnswer<'_>,
+    ) -> Option<Next> {
+        match answer {
+            ClientAnswer::MayRead => None,
+            answer => self.refuse(connection, view, &answer.unserved().to_string()),
+        }
+    }
+
+    /// Sends what is due.
+    pub fn poll(&mut self, connection: &mut Connection, view: &impl NodeView) -> Option<Next> {
+        let is_following = view.store().is_some_and(|store| store.following.is_following());
+        match self.handshake {
+            _ if must_end(connection, view) => self.close(connection, view),
+            Handshake::New if self.asked.tool.is_some() => self.begin_sync(connection, view),
+            Handshake::New | Handshake::Done { .. }
+                if is_following && self.asked.tool.is_none() =>
+            {
+                self.fail(connection, view, IS_FOLLOWING)
+            }
+            Handshake::New => self.begin(connection, view),
+            Handshake::Preparing(since) => self.await_copy(connection, view, since),
+            Handshake::Done { copy_len: 1.., .. } => self.send_copy(connection, view),
+            Handshake::Done { .. } => self.send_stream(connection, view),
+        }
+    }
+
+    /// Keeps the history of a replica whose connection ends, so that it may resume.
+    pub fn leave(&self, view: &impl NodeView) {
+        if let Handshake::Done { history, .. } = self.handshake {
+            view.redis_replicas(|replicas| replicas.end(history, view.now()));
+        }
+    }
+
+    fn close(&self, connection: &mut Connection, view: &impl NodeView) -> Option<Next> {
+        self.leave(view);
+        connection.disconnect()
+    }
+
+    /// Refuses the replica, or drops it once it has a link.
+    fn fail(
+        &self,
+        connection: &mut Connection,
+        view: &impl NodeView,
+        reason: &str,
+    ) -> Option<Next> {
+        let history = match self.handshake {
+            Handshake::Done { .. } if self.asked.tool.is_some() => {
+                return self.close(connection, view);
+            }
+            Handshake::Done { history, .. } => Some(history),
+            Handshake::New | Handshake::Preparing(_) => None,
+        };
+        view.redis_replicas(|replicas| replicas.fail(history, view.now(), reason));
+        if history.is_some() {
+            connection.disconnect()
+        } else {
+            self.refuse(connection, view, reason)
+        }
+    }
+
+    fn refuse(
+        &self,
+        connection: &mut Connection,
+        view: &impl NodeView,
+        reason: &str,
+    ) -> Option<Next> {
+        // After this code a replica logs the text, and tries again a second later. After any other
+        // one it falls back to SYNC, and then connects again at once (`syncWithMaster`).
+        let code = if self.asked.tool.is_some() { "" } else { "NOMASTERLINK " };
+        connection.reply(view, Reply::error(format!("{code}{reason}")))
+    }
+
+    /// Begins the file of SYNC.
+    fn begin_sync(&mut self, connection: &mut Connection, view: &impl NodeView) -> Option<Next> {
+        if self.asked.tool != Some(SyncFile::Empty) {
+            (self.handshake, self.spoke_at) = (Handshake::Preparing(view.now()), view.now());
+            return None;
+        }
+        let Some(Ok(page)) = view.changes(None, 1) else {
+            return self.refuse(connection, view, &format!("ERR {NO_FEED}"));
+        };
+        let file = Encoder::new(Vec::new(), self.asked.format, UnixTime::default());
+        let file = file.and_then(Encoder::finish).expect("a vector takes all bytes");
+        self.link(connection, view, Checkpoint { index: page.next, offset: 0 }, None, 0);
+        self.say(connection, view, &[format!("${}\r\n", file.len()).into_bytes(), file].concat())
+    }
+
+    /// Continues the replica's stream if the feed still has it, or else asks for a copy.
+    fn begin(&mut self, connection: &mut Connection, view: &impl NodeView) -> Option<Next> {
+        if RedisReplicas::is_kept_by_other(&self.asked, view.cluster_id()) {
+            return self.fail(connection, view, IS_FOREIGN);
+        }
+        let start = view.redis_replicas(|replicas| replicas.checkpoint(&self.asked));
+        let Some(page) = view.replica_changes(start.map(|it| it.index), 1) else {
+            return self.fail(connection, view, NO_FEED);
+        };
+        if let (Some(start), Some(from), Ok(_)) = (start, &self.asked.from, page) {
+            let id = self.link(connection, view, start, Some(from.offset), 0);
+            return self.say(connection, view, format!("+CONTINUE {id}\r\n").as_bytes());
+        }
+        if view.store().is_some_and(|store| store.following.refuses_writes()) {
+            return self.fail(connection, view, IS_FENCED);
+        }
+        let now = view.now();
+        if let Some(reason) = view.redis_replicas(|it| it.recent_failure(&self.asked, now)) {
+            return self.fail(connection, view, &reason);
+        }
+        (self.handshake, self.spoke_at) = (Handshake::Preparing(now), now);
+        None
+    }
+
+    /// Begins the history of this connection, and returns its replication id.
+    fn link(
+        &mut self,
+        connection: &mut Connection,
+        view: &impl NodeView,
+        start: Checkpoint,
+        resumes: Option<u64>,
+        copy_len: u64,
+    ) -> String {
+        let kept = view.store().and_then(|store| store.following.switchover().kept_replica);
+        let is_kept = kept.is_some_and(|it| it.ends_with(&format!(":{}", self.asked.port)));
+        let keeper = view.cluster_id().filter(|_| is_kept);
+        let (history, id) = view.redis_replicas(|replicas| {
+            let client = connection.state.id();
+            let history = replicas.begin(client, &self.asked, start, resumes, view.now());
+            replicas.keep(history, keeper);
+            (history, replicas.replication_id(history))
+        });
+        // The new names serve as passwords, and a tool needs none of them.
+        let renames = if self.asked.tool.is_some() {
+            Renames::default()
+        } else {
+            connection.state.server_info.access.renames.clone()
+        };
+        let stream = ReplicaStream::new(self.asked.format, start, resumes.unwrap_or(0))
+            .for_valkey(self.asked.is_valkey)
+            .with_renames(renames);
+        self.handshake = Handshake::Done { history, copy_len, stream };
+        connection.become_replica(view);
+        id
+    }
+
+    fn ask_for_copy(&self, connection: &Connection, view: &impl NodeView) -> Reply {
+        let Psync { format, is_valkey, tool, .. } = self.asked;
+        let content = match tool {
+            None => RdbContent::FullCopy { format, is_valkey },
+            Some(file) => RdbContent::BeforeStream { is_shard: file == SyncFile::Shard },
+        };
+        view.answer(connection.profile(), &NodeRequest::Rdb(content))
+    }
+
+    /// The replica keeps its data until the node knows that the whole copy can be written.
+    fn await_copy(
+        &mut self,
+        connection: &mut Connection,
+        view: &impl NodeView,
+        since: Now,
+    ) -> Option<Next> {
+        let now = view.now();
+        match self.ask_for_copy(connection, view) {
+            Reply::Null if now >= self.spoke_at + SILENCE_MAX => self.say(connection, view, b"\n"),
+            Reply::Null => connection.sleep_until(now + LOOK_INTERVAL),
+            Reply::Array(head) if let [Reply::Integer(index), Reply::Integer(len)] = head[..] => {
+                let start = Checkpoint { index: index.cast_unsigned(), offset: 0 };
+                let id = self.link(connection, view, start, None, len.cast_unsigned());
+                let line = self.asked.tool.map_or(format!("+FULLRESYNC {id} 0\r\n"), |_| "".into());
+                self.say(connection, view, format!("{line}${len}\r\n").as_bytes())
+            }
+            refusal if self.asked.tool.is_some() => connection.reply(view, refusal),
+            Reply::Unserved(unserved) => self.refuse(connection, view, &unserved.to_string()),
+            Reply::Error(text) => {
+                let reason = text.strip_prefix("ERR ").unwrap_or(&text);
+                let (format, took) = (self.asked.format, now.since(since));
+                view.redis_replicas(|replicas| replicas.back_off(format, now, took, reason));
+                self.fail(connection, view, reason)
+            }
+            refusal => connection.reply(view, refusal),
+        }
+    }
+
+    fn send_copy(&mut self, connection: &mut Connection, view: &impl NodeView) -> Option<Next> {
+        match (self.ask_for_copy(connection, view), &mut self.handshake) {
+            (Reply::Null, _) => connection.sleep_until(view.now() + LOOK_INTERVAL),
+            (Reply::Bulk(piece), Handshake::Done { history, copy_len, .. }) => {
+                *copy_len -= piece.len() as u64;
+                view.redis_replicas(|replicas| replicas.note_copied(*history, view.now()));
+                self.say(connection, view, &piece)
+            }
+            (Reply::Error(text), _) => self.fail(connection, view, &text),
+            _ => self.close(connection, view),
+        }
+    }
+
+    fn say(
+        &mut self,
+        connection: &mut Connection,
+        view: &impl NodeView,
+        bytes: &[u8],
+    ) -> Option<Next> {
+        connection.responder.put_raw(bytes);
+        self.spoke_at = view.now();
+        Some(Next::Flush)
+    }
+
+    /// Sends one part. The front end then reads, and goes on when the node wakes the client.
+    fn send_stream(&mut self, connection: &mut Connection, view: &impl NodeView) -> Option<Next> {
+        let Handshake::Done { history, stream, .. } = &mut self.handshake else {
+            unreachable!("the caller has matched it");
+        };
+        let (history, mut acknowledged) = (*history, None);
+        if !connection.take_acknowledgements(|offset| acknowledged = Some(offset)) {
+            return self.close(connection, view);
+        }
+        view.wake_at(&Signal::Progress);
+        if stream.needs_page() {
+            let since = Some(stream.written().index);
+            // A tool must not turn the deltas on: they may take half of the feed from CHANGES.
+            let page = match self.asked.tool {
+                Some(_) => view.changes(since, PAGE_CHANGES),
+                None => view.replica_changes(since, PAGE_CHANGES),
+            };
+            let Some(Ok(page)) = page else {
+                return self.fail(connection, view, IS_BEHIND);
+            };
+            stream.take_page(page);
+        }
+        // Check the rights after the page is read: so no page holds changes from after their loss.
+        if connection.state.has_other_rights() {
+            return self.close(connection, view);
+        }
+        let (mut part, has_changes) = (Vec::new(), !stream.needs_page());
+        let result = stream.write_part(&mut part);
+        // A replica hears nothing from a node without a leader, and so notices that its data may be
+        // stale.
+        let now = view.now();
+        let is_ping = !has_changes && now >= self.spoke_at + SILENCE_MAX && view.leader().is_some();
+        if is_ping {
+            stream.write_ping(&mut part);
+        }
+        view.redis_replicas(|replicas| {
+            replicas.advance(history, stream.offset(), stream.written(), is_ping);
+            replicas.note_look(history, has_changes, now);
+            if let Some(offset) = acknowledged {
+                replicas.acknowledge(history, offset, now);
+            }
+        });
+        if !part.is_empty() {
+            self.say(connection, view, &part);
+        }
+        if let Err(reason) = result {
+            return self.fail(connection, view, &reason);
+        }
+        if has_changes {
+            view.waker().wake();
+        }
+        Some(Next::Read)
+    }
+}
+
+impl Connection {
+    /// Ends the PSYNC without a reply. The wait goes on, so no further request is executed.
+    fn become_replica(&mut self, view: &impl NodeView) {
+        self.finish_ask(Reply::Several(Vec::new()));
+        self.state.profile.is_replica = true;
+        self.state.profile.revision += 1;
+        self.note_time(view);
+        self.wait = Wait::Stepping;
+    }
+
+    /// Passes the offsets that a replica has acknowledged to a function. False if it has sent
+    /// anything else: a reply would damage its stream, so the connection must end, as in Redis.
+    fn take_acknowledgements(&mut self, mut take: impl FnMut(u64)) -> bool {
+        loop {
+            let len = match self.reader.frame(&mut self.state) {
+                Ok(Some(len)) => len,
+                Ok(None) => return self.reader.len() <= REQUEST_BYTES_MAX,
+                Err(_) => return false,
+            };
+            // A replica sends empty lines while it loads its copy.
+            if self.reader.word_count() > 0 {
+                let Some(offset) = acknowledged_offset(self.reader.request()) else { return false };
+                take(offset);
+            }
+            self.consume(len);
+        }
+    }
+}

@@ -1,0 +1,78 @@
+//! The wait of SYNC: a ReadIndex, and then the pieces of an RDB file.
+//!
+//! The file is no RESP reply, because it lacks the final line break, so it goes to the output as it
+//! is. Once it has begun, only the end of the connection can tell the client of a failure.
+
+use std::time::Duration;
+
+use nodesync_base::types::Rejected;
+use nodesync_protocol::{NodeRequest, RdbContent, Reply};
+
+use crate::completion::ClientAnswer;
+use crate::connection::{Connection, Next};
+use crate::node_view::NodeView;
+
+/// The interval at which the node is asked whether its next piece is ready.
+pub(crate) const LOOK_INTERVAL: Duration = Duration::from_millis(10);
+
+/// More unread output than any piece has means that the client sends requests instead of reading.
+const UNREAD_BYTES_MAX: usize = 16 << 20;
+
+/// An RDB file on its way to the client.
+pub(crate) struct RdbTransfer {
+    content: RdbContent,
+    /// True once the client has got a byte of it.
+    has_begun: bool,
+}
+
+impl RdbTransfer {
+    pub fn new(content: RdbContent) -> RdbTransfer {
+        RdbTransfer { content, has_begun: false }
+    }
+
+    /// Takes the ReadIndex, after which the node has every write that was acknowledged before SYNC.
+    pub fn take(
+        connection: &mut Connection,
+        view: &impl NodeView,
+        answer: &ClientAnswer<'_>,
+    ) -> Option<Next> {
+        match answer {
+            ClientAnswer::MayRead => None,
+            answer => connection.reply(view, Reply::Unserved(answer.unserved())),
+        }
+    }
+
+    /// Sends the next piece, if it is ready.
+    pub fn poll(&mut self, connection: &mut Connection, view: &impl NodeView) -> Option<Next> {
+        let RdbTransfer { content, has_begun } = *self;
+        let must_end = must_end(connection, view);
+        let reply = if must_end {
+            Reply::Unserved(Rejected::Stopping.into())
+        } else {
+            view.answer(connection.profile(), &NodeRequest::Rdb(content))
+        };
+        match reply {
+            Reply::Null => return connection.sleep_until(view.now() + LOOK_INTERVAL),
+            Reply::Bulk(piece) => {
+                connection.responder.put_raw(&piece);
+                self.has_begun = true;
+                return Some(Next::Flush);
+            }
+            reply if has_begun || must_end => {
+                connection.finish_ask(Reply::Several(Vec::new()));
+                if reply != Reply::OK {
+                    connection.state.close();
+                }
+            }
+            refusal => connection.finish_ask(refusal),
+        }
+        connection.done(view)
+    }
+}
+
+/// True if the client may get no further data.
+pub(crate) fn must_end(connection: &mut Connection, view: &impl NodeView) -> bool {
+    view.is_stopping()
+        || connection.state.has_other_rights()
+        || connection.output().len() > UNREAD_BYTES_MAX
+}

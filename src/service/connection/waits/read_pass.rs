@@ -1,0 +1,205 @@
+//! Most reads need only memory, so the connection executes them itself, one after the other, and
+//! encodes each reply at once. Such a *pass* ends at the first read that needs the disk, much time
+//! or more working memory. That read and the later ones stay in their run.
+
+use nodesync_base::types::{Consumer, Outcome, Rejected, Reserved, Shortage, UnixTime};
+use nodesync_commands::Command;
+use nodesync_store::{ServedSizes, Store, Verdict, read_work};
+
+use super::read_tasks::FinishedRead;
+use crate::connection::Connection;
+use crate::connection::runs::phase::Phase;
+use crate::node_view::NodeView;
+use crate::write_chunks::{CHUNK_WORK_MAX, work_done};
+
+/// The conditions under which reads are executed.
+#[derive(Clone, Copy)]
+pub(crate) struct ReadPass {
+    /// True for eventual reads.
+    pub is_local: bool,
+    /// False if a read that lacks working memory fails.
+    pub may_wait: bool,
+    /// True among several groups, where no slot can leave meanwhile.
+    pub holds_layout: bool,
+    pub copy_revision: u64,
+}
+
+/// The reason why a pass has ended.
+pub(crate) enum PassEnd {
+    /// The session has all replies, or enough for this turn.
+    Done {
+        work: u64,
+    },
+    /// The next read is slow, or needs the disk.
+    NeedsReader,
+    NeedsMemory(Shortage),
+}
+
+/// The working memory of the latest large reply, or the memory for which the next read waits.
+type ReplyMemory = Option<Result<Reserved, Shortage>>;
+
+impl ReadPass {
+    /// Executes the next reads of the oldest run, and writes their replies.
+    #[inline]
+    pub fn run(self, connection: &mut Connection, view: &impl NodeView) -> PassEnd {
+        let clock = view.clock();
+        connection.long.release();
+        let Some(store) = view.store() else {
+            while connection.has_next_read() {
+                let (command, cursor) = connection.run().next_read();
+                let outcome = self.read(view, &command, clock);
+                drop(command);
+                if !connection.reply_to_read(cursor, outcome) {
+                    break;
+                }
+            }
+            connection.end_reads();
+            return PassEnd::Done { work: 0 };
+        };
+        let records = store.view(self.is_local, clock);
+        let touches = store.policies().wants_notes() && !connection.profile().no_touch;
+        let has_cold = store.has_cold();
+        let count = connection.run().command_count();
+        let (mut done, mut misses, mut work) = (0, 0, 0);
+        let mut memory = None;
+        let mut stop = None;
+
+        while connection.has_next_read() {
+            let (command, cursor) = connection.runs.current().next_read();
+            let mut estimated = 0;
+            let outcome = if let Some(tasks) = &mut connection.read_tasks
+                && let Some(finished) = tasks.take(&records, &command, count - done, view.turn())
+            {
+                misses += usize::from(finished.was_cold);
+                Some(self.admit_finished(store, finished, &mut memory))
+            } else {
+                estimated = read_work(&command, ServedSizes(Some(store)));
+                let read = || self.read_with_memory(view, store, &command, clock, &mut memory);
+                records.read_at_once(&command, estimated, read)
+            };
+            let Some(mut outcome) = outcome else {
+                stop = Some(PassEnd::NeedsReader);
+                break;
+            };
+            if let Some(Err(shortage)) = memory {
+                stop = Some(PassEnd::NeedsMemory(shortage));
+                break;
+            }
+            done += 1;
+            // Only now, so that an attempt does not count as a use.
+            if touches {
+                store.access_tracker().note(&command, clock);
+            }
+            if let Some(rejected) = self.refusal(store, &command) {
+                outcome = rejected.into();
+            } else {
+                if estimated > 0 {
+                    work += work_done(&command, &outcome, estimated);
+                }
+                misses += usize::from(has_cold && loads_while_replying(&outcome));
+            }
+            drop(command);
+            if !connection.reply_to_read(cursor, outcome) || work >= CHUNK_WORK_MAX {
+                break;
+            }
+        }
+
+        match stop {
+            None => connection.end_reads(),
+            Some(_) => connection.runs.current_mut().phase = Phase::Rest,
+        }
+        if has_cold {
+            store.read_counts.add(done.saturating_sub(misses), misses.min(done));
+        }
+        match &mut connection.read_tasks {
+            Some(_) if done == count => connection.read_tasks = None,
+            // Each read has its own time to wait for memory.
+            Some(tasks) if done > 0 => tasks.memory_until = None,
+            _ => {}
+        }
+        if let (None, Some(Ok(reserved))) = (&stop, memory) {
+            connection.responder.hold(reserved);
+        }
+        stop.unwrap_or(PassEnd::Done { work })
+    }
+
+    #[inline(always)]
+    fn read(self, view: &impl NodeView, command: &Command<'_>, clock: UnixTime) -> Outcome {
+        if self.is_local { view.read_local(command, clock) } else { view.read(command, clock) }
+    }
+
+    /// Executes one read. The outcome does not count if `memory` becomes a shortage.
+    #[inline(always)]
+    fn read_with_memory(
+        self,
+        view: &impl NodeView,
+        store: &Store,
+        command: &Command<'_>,
+        clock: UnixTime,
+        memory: &mut ReplyMemory,
+    ) -> Outcome {
+        let outcome = self.read(view, command, clock);
+        if !store.memory.is_large_read(command, &outcome) {
+            return outcome;
+        }
+        // The run has gone on, so an earlier reply is copied into the output.
+        *memory = None;
+        let records = store.view(self.is_local, clock);
+        self.keep_memory(records.read_for_client(command, outcome, self.may_wait), memory)
+    }
+
+    /// Reserves the memory for the reply to a read that the readers have run.
+    #[inline(never)]
+    fn admit_finished(
+        self,
+        store: &Store,
+        read: FinishedRead,
+        memory: &mut ReplyMemory,
+    ) -> Outcome {
+        *memory = None;
+        let budget = store.working_memory();
+        let admitted = read.result.and_then(|outcome| {
+            let reserved = match outcome.own_bytes() {
+                // Its loads were admitted, and a second attempt would repeat them.
+                bytes if read.was_cold && bytes > budget.small_bytes() => {
+                    budget.force(Consumer::Reply, bytes)
+                }
+                bytes => budget.admit(Consumer::Reply, bytes, self.may_wait)?,
+            };
+            Ok((outcome, reserved))
+        });
+        self.keep_memory(admitted, memory)
+    }
+
+    fn keep_memory(
+        self,
+        result: Result<(Outcome, Reserved), Shortage>,
+        memory: &mut ReplyMemory,
+    ) -> Outcome {
+        match result {
+            Ok((outcome, reserved)) => {
+                *memory = Some(Ok(reserved));
+                outcome
+            }
+            Err(shortage) => {
+                *memory = self.may_wait.then_some(Err(shortage));
+                Rejected::Busy.into()
+            }
+        }
+    }
+
+    /// The reason why the outcome that a read has just had is of no use.
+    #[inline(always)]
+    fn refusal(self, store: &Store, command: &Command<'_>) -> Option<Rejected> {
+        // This thread has stood still from before the second group until after a move.
+        if !self.holds_layout && store.groups.verdict(command) != Verdict::Here {
+            return Some(Rejected::Busy);
+        }
+        (!store.following.was_whole_since(self.copy_revision)).then_some(Rejected::Copying)
+    }
+}
+
+/// True if the reply loads cold values or pages while it is written.
+fn loads_while_replying(outcome: &Outcome) -> bool {
+    matches!(outcome, Outcome::Elements(_) | Outcome::Deferred(_)) && outcome.is_cold()
+}

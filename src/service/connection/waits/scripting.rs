@@ -1,0 +1,136 @@
+//! The wait for a client's job: see [`scripts`](crate::scripts).
+
+use nodesync_base::types::{Database, GroupId, Key, KeyState};
+use nodesync_protocol::{Job, JobEnd, JobHandle, RunKeys};
+
+use super::writing::count_out_of_memory;
+use crate::completion::ClientAnswer;
+use crate::connection::caching::track_reads;
+use crate::connection::runs::phase::SentAs;
+use crate::connection::{Connection, Next};
+use crate::forwarding::forwarded::ForwardedRequest;
+use crate::forwarding::plan::MessageRule;
+use crate::forwarding::plan::jobs::JobPlanner;
+use crate::node_view::NodeView;
+use crate::shell::Request;
+
+/// A job at the node's scripts, or in another group.
+#[derive(Default)]
+pub(crate) struct JobWait {
+    /// The job on its way from one of the two to the other.
+    moving: Option<Box<Job>>,
+    is_forwarded: bool,
+}
+
+impl JobWait {
+    /// Gives the job to the node's scripts, unless it names a key of another group.
+    pub fn poll(&mut self, connection: &mut Connection, view: &impl NodeView) -> Option<Next> {
+        let job = match self.moving.take() {
+            Some(job) => Job { after: None, handle: JobHandle::default(), ..*job },
+            None => {
+                let mut job = connection.take_job();
+                self.is_forwarded = !is_served(view, &mut job);
+                job
+            }
+        };
+        if self.is_forwarded {
+            return Some(Next::Ask(Request::Forwarded(ForwardedRequest::Job(Box::new(job)))));
+        }
+        let handle = submit(view, job, &connection.run().keys);
+        connection.runs.note_sent(0, SentAs::Job(handle), 0, false);
+        None
+    }
+
+    /// Takes the end of the job.
+    pub fn take(
+        &mut self,
+        connection: &mut Connection,
+        view: &impl NodeView,
+        answer: ClientAnswer<'_>,
+    ) -> Option<Next> {
+        let ClientAnswer::Job(end) = answer else {
+            connection.note_unserved(view, answer.unserved());
+            connection.finish_write(Err(answer.unserved()), view.leader());
+            return connection.done(view);
+        };
+        let end = match *end {
+            // Another group does not know the name of a WATCH. The session has its states by now.
+            JobEnd::Elsewhere(job) if job.watched.iter().any(|(_, state)| state.is_pending()) => {
+                JobEnd::Returned(job)
+            }
+            end => end,
+        };
+        match end {
+            // A forwarded job comes back if it has only fetched its scripts from other groups.
+            JobEnd::Elsewhere(job) => {
+                self.moving = Some(job);
+                self.is_forwarded = !self.is_forwarded;
+                return None;
+            }
+            JobEnd::Unserved(why)
+                if !self.is_forwarded && connection.must_rediscover(view, why) =>
+            {
+                return connection.disconnect();
+            }
+            JobEnd::Done { ref read, ref outcomes, .. } => {
+                count_out_of_memory(view, outcomes);
+                if self.is_forwarded {
+                    connection.note_forwarded();
+                }
+                if !read.is_empty() {
+                    track(view, read);
+                }
+            }
+            _ => {}
+        }
+        // An earlier attempt of the run may have been a write.
+        connection.end_tracked_writes(view);
+        connection.forbid_caching_linked();
+        connection.finish_job(end, view.leader());
+        connection.done(view)
+    }
+}
+
+/// Gives a job to the node's scripts. `keys` are those of its plain commands.
+pub(crate) fn submit(view: &impl NodeView, job: Job, keys: &RunKeys) -> JobHandle {
+    // A job shares its entry with other clients, so NOLOOP cannot tell its changes from theirs.
+    track_reads(view, keys);
+    let handle = job.handle.clone();
+    view.submit(job);
+    handle
+}
+
+/// False if the job begins with a script or a bundle that has a key of another group. The thread
+/// for scripts checks each key too, but that costs two wake-ups.
+pub(crate) fn is_served(view: &impl NodeView, job: &mut Job) -> bool {
+    let mut is_served = true;
+    if let Some(store) = view.store().filter(|store| store.layout_revision() > 0) {
+        if job.steps.len() > 1 {
+            let planner = JobPlanner {
+                store,
+                // Only the router has hints of the owners. Here all other groups count as one.
+                owner_of: &|key| GroupId(store.groups.serves_key(key).into()),
+                takes_bundles: &|_| true,
+                rule: MessageRule::Free,
+                is_refused: false,
+            };
+            planner.choose_bundle(job, job.steps.len());
+        }
+        // A command for another group comes back from that thread.
+        if job.begins_with_lone_command() {
+            return true;
+        }
+        job.for_each_forwarded_key(|key| is_served = is_served && store.groups.serves_key(key));
+    }
+    is_served
+}
+
+/// Registers the keys that a job has read. They were not known before it ran, so the client may
+/// have missed a change: it hears of that right after the reply.
+fn track(view: &impl NodeView, read: &[(Key, KeyState)]) {
+    let names = read.iter().map(|(key, _)| Database::client_key(key.clone())).collect();
+    view.track(&RunKeys { read: names, ..RunKeys::default() });
+    let Some(store) = view.store() else { return };
+    let changed = read.iter().filter(|(key, state)| !store.is_unchanged(key, *state));
+    view.invalidate(&changed.map(|(key, _)| key.clone()).collect::<Vec<_>>());
+}

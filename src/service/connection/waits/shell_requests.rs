@@ -1,0 +1,229 @@
+//! A wait asks the shell for one request, and expects one final answer. This file hides what can
+//! come between the two: a write may need cold values first, its keys may belong to another group,
+//! and the log may send some of its commands back.
+
+use nodesync_base::types::{Index, Rejected};
+use nodesync_commands::Command;
+use nodesync_store::Store;
+
+use super::retrying::Retry;
+use super::writing::{self, WriteWait};
+use super::{Wait, routing};
+use crate::batching::coalescer::WHOLE_ENTRY;
+use crate::cold::write_loads::{Loading, WriteLoads};
+use crate::completion::ClientAnswer;
+use crate::connection::caching::NO_OWN_ENTRIES;
+use crate::connection::runs::in_flight::is_sent_back;
+use crate::connection::runs::phase::SentAs;
+use crate::connection::{Connection, Next};
+use crate::forwarding::forwarded::ForwardedRequest;
+use crate::node_view::{NodeView, layout_revision};
+use crate::shell::Request;
+
+impl Connection {
+    /// Routes a request of the wait, and notes that it is in flight. `None` if the request is a
+    /// write whose cold values must be loaded first.
+    #[inline]
+    pub(crate) fn send(&mut self, view: &impl NodeView, mut request: Request) -> Option<Request> {
+        if let Request::Write(commands) = &request
+            && self.loads.is_none()
+            && let Some(store) = view.store().filter(|store| store.has_cold())
+        {
+            self.loads = WriteLoads::plan(store, commands);
+            if self.loads.is_some() {
+                return None;
+            }
+        }
+        // Among several clients' writes, neither NOLOOP nor a cancellation could find this one.
+        let is_alone = self.own_changes.is_some() || self.profile().cancels_on_close;
+        let count = if is_alone { WHOLE_ENTRY } else { self.expected_outcomes(&request) };
+        let first_attempt = match &self.wait {
+            Wait::Write(write) if self.retry.is_none() => Some(write),
+            _ => None,
+        };
+        let is_whole_write = matches!(first_attempt, Some(WriteWait::Whole(_)));
+        if let Some(store) = view.store().filter(|store| store.layout_revision() > 0)
+            // If a slot has left just now, the log sends such a write back.
+            && !self.has_pending_states()
+        {
+            let commands_done = first_attempt.map(WriteWait::commands_done);
+            request = routing::route(self, store, request, commands_done);
+            if is_whole_write {
+                request = routing::with_piggybacked(self, request);
+            }
+            // The run's later reads must be newer than its effects in another group.
+            self.has_read_index &= !matches!(request, Request::Forwarded(_));
+        }
+        let has_withheld = self.loads.as_ref().is_some_and(|loads| loads.has_withheld());
+        // Later runs can follow only a request that stands for its whole run.
+        let way = match request {
+            Request::Read if matches!(self.wait, Wait::Read(_)) => SentAs::ReadIndex,
+            Request::Write(_) if is_whole_write && !has_withheld => SentAs::Log(None),
+            _ => SentAs::Exclusive,
+        };
+        self.runs.note_sent(0, way, count, false);
+        Some(request)
+    }
+
+    /// The number of outcomes that the answer to this request has for the client.
+    #[inline]
+    fn expected_outcomes(&self, request: &Request) -> usize {
+        match (request, &self.retry, &self.wait) {
+            (Request::Write(_), Some(retry), _) => retry.expected_outcomes(),
+            (Request::Write(_), _, Wait::Write(WriteWait::Whole(_))) => self.run().command_count(),
+            (Request::Write(_), _, Wait::Write(WriteWait::Chunks(chunks))) => {
+                chunks.commands_under_way()
+            }
+            (Request::Write(commands), ..) => Command::decode_all(commands).count(),
+            (Request::Forwarded(ForwardedRequest::Write(commands)), ..) => commands.len(),
+            _ => 0,
+        }
+    }
+
+    /// Takes the next step of the wait, or of a request that the wait has made.
+    #[inline]
+    pub(crate) fn poll(&mut self, view: &impl NodeView) -> Option<Next> {
+        if self.loads.is_some() {
+            return self.poll_loads(view);
+        }
+        if let Some(request) = self.refused.take() {
+            return Some(Next::Ask(Request::Forwarded(*request)));
+        }
+        if let Some(retry) = self.retry.take() {
+            let next = retry.poll(self, view);
+            self.retry = Some(retry);
+            return next;
+        }
+        self.step(|wait, connection| wait.poll(connection, view))
+    }
+
+    /// Proposes the write once the reader threads have loaded its values.
+    #[cold]
+    fn poll_loads(&mut self, view: &impl NodeView) -> Option<Next> {
+        let (store, loads): (&Store, _) = view.store().zip(self.loads.as_mut())?;
+        let now = view.now();
+        let mut submit = |job| view.submit_read(job);
+        let place = &mut self.memory_place;
+        let until = match loads.poll(now, store, place, &view.waker(), &mut submit) {
+            Loading::Running => loads.waits_since(now) + self.request_timeout,
+            Loading::Paused(until) => until,
+            Loading::Ready(commands) => return Some(Next::Ask(Request::Write(commands))),
+        };
+        // The disk hangs.
+        if until <= now {
+            return self.take(view, ClientAnswer::Unserved(Rejected::Busy.into()));
+        }
+        self.sleep_until(until)
+    }
+
+    /// Gives an answer to the wait, unless some of its commands must be sent again first.
+    #[inline]
+    pub(crate) fn take(
+        &mut self,
+        view: &impl NodeView,
+        mut answer: ClientAnswer<'_>,
+    ) -> Option<Next> {
+        if self.profile().redirect.is_some() {
+            self.invalidate_before_answer(view, &answer);
+        }
+        let has_withheld = self.loads.is_some() && self.end_loads(&mut answer);
+        let has_stopped = match &answer {
+            ClientAnswer::Outcomes(all, _) if has_withheld || layout_revision(view) > 0 => {
+                all.iter().any(is_sent_back)
+            }
+            // A single group sends back all commands after the first one that it sends back.
+            ClientAnswer::Outcomes(all, _) => all.last().is_some_and(is_sent_back),
+            ClientAnswer::Unserved(_) => true,
+            _ => false,
+        };
+        if has_stopped || self.retry.is_some() {
+            return self.take_partial(view, answer);
+        }
+        self.step(|wait, connection| wait.take(connection, view, answer))
+    }
+
+    /// Takes an answer that lacks the final outcomes of some commands. Those are sent again.
+    #[cold]
+    fn take_partial(&mut self, view: &impl NodeView, mut answer: ClientAnswer<'_>) -> Option<Next> {
+        match answer {
+            // Only the run can replace the name of a WATCH by its states.
+            ClientAnswer::Outcomes(outcomes, entry) if self.has_pending_states() => {
+                return writing::hand_back(self, view, outcomes, entry);
+            }
+            ClientAnswer::Unserved(why) if why.may_spare_others() && self.has_pending_states() => {
+                return writing::hand_back(self, view, Vec::new(), 0);
+            }
+            // Only the group router knows the owners.
+            ClientAnswer::Outcomes(outcomes, entry)
+                if layout_revision(view) > 0 && outcomes.iter().any(is_sent_back) =>
+            {
+                self.refused = Some(Box::new(ForwardedRequest::Rest(outcomes, entry)));
+                return None;
+            }
+            ClientAnswer::Outcomes(outcomes, entry) if self.retry.is_none() => {
+                self.retry = Some(Retry::new(self, view.now(), outcomes, entry));
+                return None;
+            }
+            ClientAnswer::Unserved(why) if self.must_rediscover(view, why) => {
+                return self.disconnect();
+            }
+            // The refusal of a whole proposal must not end its reads and deletions.
+            ClientAnswer::Unserved(why) if why.may_spare_others() && self.retry.is_none() => {
+                if let Wait::Write(write) = &self.wait {
+                    let pending = write.as_sent_back(self, why);
+                    self.retry = pending.map(|outcomes| Retry::new(self, view.now(), outcomes, 0));
+                }
+            }
+            _ => {}
+        }
+        if let Some(mut retry) = self.retry.take() {
+            let Some(whole) = retry.take(self, view.now(), answer) else {
+                self.retry = Some(retry);
+                return None;
+            };
+            answer = whole;
+        }
+        self.step(|wait, connection| wait.take(connection, view, answer))
+    }
+
+    /// Frees the loaded values, and gives withheld commands their errors. True if there are any.
+    #[cold]
+    fn end_loads(&mut self, answer: &mut ClientAnswer<'_>) -> bool {
+        let Some(loads) = self.loads.take() else { return false };
+        if let ClientAnswer::Outcomes(outcomes, _) = answer {
+            loads.explain(outcomes);
+        }
+        loads.has_withheld()
+    }
+
+    /// Tells a client that tracks keys of the changes before an answer. A follower may have applied
+    /// those changes only during the wait, although their writers had their replies before it.
+    #[cold]
+    fn invalidate_before_answer(&mut self, view: &impl NodeView, answer: &ClientAnswer<'_>) {
+        // No message may precede the confirmation of its subscription, or enter a file.
+        if matches!(self.wait, Wait::Exchange(_) | Wait::Rdb(_) | Wait::Psync(_)) {
+            return;
+        }
+        let owes_one_reply = self.owes_one_reply();
+        let mut own = match answer {
+            ClientAnswer::Outcomes(_, entry) => *entry..entry.saturating_add(1),
+            // A job may take several entries.
+            ClientAnswer::Job(end) if let Some(entry) = end.first_entry() => entry..Index::MAX,
+            ClientAnswer::Stamped { .. } if owes_one_reply => return,
+            _ => NO_OWN_ENTRIES,
+        };
+        // The invalidations of a lone write are at their place already: after its reply.
+        if owes_one_reply {
+            own.end = own.start;
+        }
+        let reads_anew = matches!((&self.wait, answer), (Wait::Read(_), ClientAnswer::MayRead))
+            && self.read_tasks.is_none();
+        self.invalidate_before(view, own, reads_anew);
+    }
+
+    /// True if the wait is for a write that only its run can send again.
+    #[inline]
+    fn has_pending_states(&self) -> bool {
+        self.run().has_pending_states() && matches!(self.wait, Wait::Write(_))
+    }
+}
