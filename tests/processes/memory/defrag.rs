@@ -66,15 +66,15 @@ fn survivors_of_deletion_and_expiry_leave_their_sparse_pages() {
 }
 
 /// Fragments a node with these indexes, while two clients expect `query` to find only `k160`.
-fn fragment_beside_queries(indexes: &[&str], write: &str, query: &str) {
+/// The node's indexes keep `copies` copies of each surviving value, which are data and not waste.
+fn fragment_beside_queries(indexes: &[&str], copies: usize, write: &str, query: &str) {
     let _busy = busy();
     let cluster = Cluster::start(1, &["--maxmemory=512mb", FLAGS[1], "--request-timeout=60000"]);
     let node = &cluster.nodes[0];
     let client = &mut patient_client(node);
     indexes.iter().for_each(|create| assert!(ask(client, create).is_ok(), "{create}"));
-    // Each index keeps its own copy of the surviving values.
-    let copies = indexes.len() * (COUNT / 16) * value(0).len();
-    let before = number(client, "used_memory_rss") + copies as u64;
+    let copied_bytes = copies * (COUNT / 16) * value(0).len();
+    let before = number(client, "used_memory_rss") + copied_bytes as u64;
     send_each(client, write, 0..COUNT);
     let (query, is_over) =
         (query.replace('@', &value(160)).replace('%', "@"), AtomicBool::new(false));
@@ -102,18 +102,19 @@ fn fragment_beside_queries(indexes: &[&str], write: &str, query: &str) {
 fn the_hashes_of_several_indexes_move_with_their_tags_and_vectors() {
     let vectors = "FT.CREATE vectors SCHEMA v VECTOR FLAT 6 TYPE UINT8 DIM 2000 DISTANCE_METRIC L2";
     let indexes = ["FT.CREATE tags SCHEMA v TAG n NUMERIC", vectors];
-    fragment_beside_queries(&indexes, "HSET k# n # v @", "FT.SEARCH tags %v:{@}");
+    fragment_beside_queries(&indexes, 2, "HSET k# n # v @", "FT.SEARCH tags %v:{@}");
 }
 
 #[test]
 fn indexed_json_documents_move_with_their_words() {
     let indexes = ["FT.CREATE texts ON JSON SCHEMA $.t AS t TEXT NOSTEM"];
-    fragment_beside_queries(&indexes, r#"JSON.SET k# $ {"t":"@"}"#, "FT.SEARCH texts @");
+    fragment_beside_queries(&indexes, 1, r#"JSON.SET k# $ {"t":"@"}"#, "FT.SEARCH texts @");
 }
 
 #[test]
 fn the_labels_of_series_move() {
-    fragment_beside_queries(&[], "TS.CREATE k# LABELS name @", "TS.QUERYINDEX name=@");
+    // The index of labels needs no command. It keeps each label as a term, and beside its series.
+    fragment_beside_queries(&[], 2, "TS.CREATE k# LABELS name @", "TS.QUERYINDEX name=@");
 }
 
 #[test]
