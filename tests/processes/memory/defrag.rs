@@ -14,6 +14,10 @@ const COUNT: usize = 24_000;
 /// The resident memory that a round may leave. Without defragmentation it leaves 50 MB.
 const LEFT_BYTES_MAX: u64 = 25 << 20;
 
+/// The further memory of a node with indexes: the heaps of the threads that index and query, and
+/// the structures of the indexes. Values or copies that do not move leave 47 MB each.
+const INDEXING_BYTES: usize = 8 << 20;
+
 const FLAGS: [&str; 2] = ["--maxmemory=128mb", "--disk-timeout=20000"];
 
 fn number(client: &mut Resp, field: &str) -> u64 {
@@ -74,7 +78,7 @@ fn fragment_beside_queries(indexes: &[&str], copies: usize, write: &str, query: 
     let client = &mut patient_client(node);
     indexes.iter().for_each(|create| assert!(ask(client, create).is_ok(), "{create}"));
     let copied_bytes = copies * (COUNT / 16) * value(0).len();
-    let before = number(client, "used_memory_rss") + copied_bytes as u64;
+    let before = number(client, "used_memory_rss") + (copied_bytes + INDEXING_BYTES) as u64;
     send_each(client, write, 0..COUNT);
     let (query, is_over) =
         (query.replace('@', &value(160)).replace('%', "@"), AtomicBool::new(false));
