@@ -98,9 +98,10 @@ impl Pushes {
         }
         waiting.push(said);
         self.bytes.store(bytes, Ordering::Relaxed);
-        match self.are_waiting.swap(true, Ordering::Relaxed) {
-            true => PushResult::BehindOthers,
-            false => PushResult::First,
+        if self.are_waiting.swap(true, Ordering::Relaxed) {
+            PushResult::BehindOthers
+        } else {
+            PushResult::First
         }
     }
 

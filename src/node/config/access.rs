@@ -83,9 +83,10 @@ pub fn read_peer_secrets(file: &Path) -> Result<Vec<String>, String> {
     let text = read_secrets(file)?;
     let secrets: Vec<String> =
         text.lines().filter(|line| !line.is_empty()).map(str::to_owned).collect();
-    match secrets.is_empty() {
-        true => Err(format!("{} holds no secret", file.display())),
-        false => Ok(secrets),
+    if secrets.is_empty() {
+        Err(format!("{} holds no secret", file.display()))
+    } else {
+        Ok(secrets)
     }
 }
 

@@ -112,9 +112,10 @@ impl FromStr for AdvertisedAddress {
 /// # Errors
 /// The text has the form `USER:PASSWORD@HOST:PORT`.
 pub fn server_address(text: &str) -> Result<String, String> {
-    match text.contains('@') {
-        true => Err("expected HOST:PORT: user and password have flags of their own".into()),
-        false => Ok(text.to_owned()),
+    if text.contains('@') {
+        Err("expected HOST:PORT: user and password have flags of their own".into())
+    } else {
+        Ok(text.to_owned())
     }
 }
 

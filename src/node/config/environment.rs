@@ -83,9 +83,8 @@ pub fn without_empty_variables(command: Command) -> Command {
         let value = arg.get_env().and_then(std::env::var_os);
         value.is_some_and(|value| value.is_empty())
     };
-    let command = command.mut_args(|arg| match is_empty(&arg) && !protects(&arg) {
-        true => arg.env(Resettable::Reset),
-        false => arg,
+    let command = command.mut_args(|arg| {
+        if is_empty(&arg) && !protects(&arg) { arg.env(Resettable::Reset) } else { arg }
     });
     command.mut_subcommands(without_empty_variables)
 }

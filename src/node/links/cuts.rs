@@ -24,9 +24,10 @@ impl Cuts {
     /// Cuts the links to these peers, or heals them.
     pub fn set(&self, changed: &[NodeId], are_cut: bool) {
         let mut peers = self.peers.lock();
-        match are_cut {
-            true => peers.extend(changed),
-            false => peers.retain(|peer| !changed.contains(peer)),
+        if are_cut {
+            peers.extend(changed);
+        } else {
+            peers.retain(|peer| !changed.contains(peer));
         }
         self.are_there.store(!peers.is_empty(), Ordering::Relaxed);
     }

@@ -99,9 +99,10 @@ impl RepeatedLine {
 impl RepeatCounter {
     /// Counts a line. Returns the text to write, if any.
     fn note<'a>(&mut self, now: Instant, text: &'a str) -> Option<&'a str> {
-        let text = match self.lines.contains_key(text) || self.lines.len() < LINES_MAX {
-            true => text,
-            false => OTHERS,
+        let text = if self.lines.contains_key(text) || self.lines.len() < LINES_MAX {
+            text
+        } else {
+            OTHERS
         };
         if let Some(line) = self.lines.get_mut(text) {
             line.more += 1;

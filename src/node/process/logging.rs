@@ -164,9 +164,10 @@ impl LogStyle {
             LogFormat::Json => self.object(record, tag, UnixTime(now_ms).rfc3339()),
             LogFormat::Tagged => {
                 let (on, off) = if self.has_colours { paint_of(tag) } else { ("", "") };
-                let time = match self.has_date {
-                    true => format!("{}.{millis:03}", &time[..19]),
-                    false => time[11..19].to_owned(),
+                let time = if self.has_date {
+                    format!("{}.{millis:03}", &time[..19])
+                } else {
+                    time[11..19].to_owned()
                 };
                 format!("{time} [{on}{tag:<10}{off}] {}", record.args())
             }
