@@ -252,8 +252,10 @@ impl ServingLoop<'_> {
 
     /// Takes the answer to a request that was in flight when its client moved here from a thread.
     fn take_relayed(&mut self, id: u64, tag: RequestTag, mut answer: Answer) {
-        let is_client =
-            |conn: &Conn| matches!(&conn.stage, Stage::Client(client) if client.client.id == id);
+        let is_client = |conn: &Conn| match &conn.stage {
+            Stage::Client(client) => client.client.id == id,
+            Stage::New(_) | Stage::Parked(_) | Stage::Lingering(_) => false,
+        };
         if let Some((key, _)) = self.conns.iter().find(|(_, conn)| is_client(conn)) {
             self.complete(key, tag, answer.for_one_client());
             self.run_filled();
