@@ -92,7 +92,7 @@ use nodesync_protocol::JobEnd;
 use nodesync_store::{Change, Snapshot, Store};
 
 use self::backup::BackupCoordinator;
-pub use self::backup::{BackupReader, Delivery, SnapshotBytes};
+pub use self::backup::{BackupDelivery, BackupReader, SnapshotBytes};
 use self::blocking::remote_waits::RemoteWaits;
 pub use self::calls::long_calls::{LongCall, LongCalls};
 use self::calls::offers::Offers;
@@ -106,14 +106,15 @@ use self::listening::relay::Relay;
 use self::moves::mover::Mover;
 use self::node::Origin;
 pub use self::node::{
-    Facts, GroupNode, GroupSettings, Streaming, TransactionEnd, TransactionReport, Way,
+    GroupNode, GroupSettings, GroupStatus, LinkId, StreamingSizes, TransactionEnd,
+    TransactionReport,
 };
 use self::routing::fetches::Fetches;
 use self::routing::remote_replies::RemoteReplies;
 use self::routing::router::Router;
 use self::search::scatter_search::ScatterSearches;
+pub use self::topology::hints::ClusterTopology;
 use self::topology::hints::Hints;
-pub use self::topology::hints::Picture;
 use self::transactions::Coordinator;
 pub use self::wire::listen_calls::{GroupPage, ListenCall, ListenReply};
 pub use self::wire::message::{
@@ -132,7 +133,7 @@ pub enum GroupInput {
     Forwarded(ForwardedRequest, ReplyTo),
     /// An encoded [`Addressed`] has come under the caller's number.
     #[expect(missing_docs, reason = "the fields are what their names say")]
-    Call { way: Way, number: u64, bytes: bytes::Bytes },
+    Call { link_id: LinkId, number: u64, bytes: bytes::Bytes },
     /// An encoded [`Response`] has come to the call with this number.
     Response(u64, bytes::Bytes),
     /// The call with this number has certainly not left this node.
@@ -248,8 +249,8 @@ impl Groups {
                     replies.take(cx, id, protocol, reply_to);
                 }
                 GroupInput::Forwarded(request, reply_to) => router.take(cx, request, reply_to),
-                GroupInput::Call { way, number, bytes } => {
-                    gateway.take(cx, gossip, Origin::Link(way, number), &bytes);
+                GroupInput::Call { link_id, number, bytes } => {
+                    gateway.take(cx, gossip, Origin::Link(link_id, number), &bytes);
                 }
                 GroupInput::Response(number, bytes) => {
                     cx.calls.responded(now, cx.hints, number, Response::from_bytes(&bytes).ok());
@@ -350,7 +351,7 @@ impl Groups {
     }
 
     /// The cluster as this node knows it, if that has changed since the last call.
-    pub fn take_picture(&mut self) -> Option<Picture> {
+    pub fn take_picture(&mut self) -> Option<ClusterTopology> {
         self.hints.take_picture()
     }
 

@@ -19,7 +19,8 @@ use nodesync_protocol::{EventClasses, Job, ServerInfo};
 use nodesync_raft::replica::Replica;
 use nodesync_script_runs::speculation::Speculation;
 use nodesync_service::{
-    Answer, Counts, Feed, Request, RequestHandle, SIBLINGS_MIN, SearchJob, SubscribersQuery, Ticket,
+    Answer, ElementCounts, Feed, Request, RequestHandle, SIBLINGS_MIN, SearchJob, SubscribersQuery,
+    Ticket,
 };
 use nodesync_store::{ReaderJob, Resolution, Snapshot, Store};
 
@@ -32,13 +33,13 @@ const PIECE_BYTES: usize = 16 << 20;
 const UNSTREAMED_BYTES_MAX: usize = 4 << 20;
 
 /// Identifies the link on which a call has arrived.
-pub type Way = u64;
+pub type LinkId = u64;
 
 /// Where the response to a call goes, and the caller's number for it.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Origin {
     Own(u64),
-    Link(Way, u64),
+    Link(LinkId, u64),
 }
 
 /// The settings of [`Groups`](crate::Groups). They do not change while the node runs.
@@ -57,7 +58,7 @@ pub struct GroupSettings {
     /// A longer response travels in pieces of at least this many bytes.
     pub piece_bytes: usize,
     /// The sizes of streamed replies.
-    pub streaming: Streaming,
+    pub streaming: StreamingSizes,
     /// The address of a node of the cluster that this group is to enter. Unused once it has
     /// entered.
     pub extends: Option<String>,
@@ -79,18 +80,18 @@ pub struct GroupSettings {
 
 /// The sizes of streamed replies.
 #[derive(Clone, Copy, Debug)]
-pub struct Streaming {
+pub struct StreamingSizes {
     /// A larger outcome stays at its owner, and is streamed. At least the size of an `Outcome`.
     pub bytes_min: usize,
     /// The most bytes of a reply that one call fetches.
     pub window_bytes_max: usize,
 }
 
-impl Streaming {
+impl StreamingSizes {
     /// The sizes at a node whose responses travel in pieces of this length.
-    pub fn for_pieces_of(piece_bytes: usize) -> Streaming {
+    pub fn for_pieces_of(piece_bytes: usize) -> StreamingSizes {
         let bytes_min = piece_bytes.min(UNSTREAMED_BYTES_MAX);
-        Streaming { bytes_min, window_bytes_max: bytes_min / 2 }
+        StreamingSizes { bytes_min, window_bytes_max: bytes_min / 2 }
     }
 }
 
@@ -104,7 +105,7 @@ impl GroupSettings {
             clock_offset_max: Duration::from_millis(500),
             response_bytes_max: 1 << 30,
             piece_bytes: PIECE_BYTES,
-            streaming: Streaming::for_pieces_of(PIECE_BYTES),
+            streaming: StreamingSizes::for_pieces_of(PIECE_BYTES),
             extends: None,
             portion_records: 10_000,
             portion_bytes: 4 << 20,
@@ -119,7 +120,7 @@ impl GroupSettings {
 
 /// The current state of a node's own group, as that node knows it.
 #[derive(Clone, Debug)]
-pub struct Facts {
+pub struct GroupStatus {
     /// The group, once it is founded.
     pub group: Option<Group>,
     /// The group's leader.
@@ -144,9 +145,9 @@ pub struct Facts {
     pub commit_time: Duration,
 }
 
-impl Facts {
+impl GroupStatus {
     /// Reads the status from a replica. The caller fills in the zones and the founders' addresses.
-    pub fn of(replica: &Replica) -> Facts {
+    pub fn of(replica: &Replica) -> GroupStatus {
         let (members, status) = (replica.members(), replica.status());
         let group = replica.greeting().founding.map(|founding| Group {
             founding,
@@ -157,7 +158,7 @@ impl Facts {
         let (level, free_memory) = (replica.committed_members().level(), replica.memory_left());
         let standbys = members.iter().filter(|member| member.role == MemberRole::Standby);
         let standbys = standbys.map(|member| member.id).collect();
-        Facts {
+        GroupStatus {
             group,
             leader: status.leader,
             away,
@@ -229,7 +230,7 @@ pub trait GroupNode {
     fn is_standby(&self) -> bool;
 
     /// The status of the node's group. It may cost a lock.
-    fn facts(&self) -> Facts;
+    fn facts(&self) -> GroupStatus;
 
     /// The settings and limits that the connections of this node share.
     fn server_info(&self) -> Arc<ServerInfo>;
@@ -283,7 +284,7 @@ pub trait GroupNode {
     fn overlooks_callers(&self, queue: u32) -> bool;
 
     /// Tells this node's blocked clients which keys of other groups have elements.
-    fn report_elements(&mut self, reports: Vec<(Key, Counts)>);
+    fn report_elements(&mut self, reports: Vec<(Key, ElementCounts)>);
 
     /// Sends a client's message to all groups, as PUBLISH does. Returns the number of receivers at
     /// this node.
@@ -327,7 +328,7 @@ pub trait GroupNode {
     fn call(&mut self, address: &str, number: u64, bytes: Bytes);
 
     /// Sends the response to a call. It may get lost with its link.
-    fn respond(&mut self, way: Way, number: u64, bytes: Bytes);
+    fn respond(&mut self, link_id: LinkId, number: u64, bytes: Bytes);
 
     /// Writes a line to the node's log file.
     fn log(&mut self, _line: String) {}

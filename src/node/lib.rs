@@ -173,7 +173,7 @@ pub use lifecycle::soundness::{Findings, data_dir_error, load_error, wal_error};
 #[doc(hidden)] // For the program and its tools.
 pub use lifecycle::startup::AccessFiles;
 use lifecycle::{maintenance, recovery, startup};
-use links::contacts::Sign;
+use links::contacts::DetectorMessage;
 #[doc(hidden)] // For the program and its tools.
 pub use process::address_space::limit as address_limit;
 #[doc(hidden)] // For the program and its tools.
@@ -213,7 +213,7 @@ pub struct Node {
     shared: Arc<Shared>,
     /// The dedicated threads, in the order in which they are joined.
     threads: Vec<JoinHandle<()>>,
-    signs: Sender<Sign>,
+    signs: Sender<DetectorMessage>,
     /// Wakes the heartbeat thread, to end it.
     heartbeat: Sender<()>,
     /// The addresses of `--bind-also` that the machine has.
@@ -416,7 +416,7 @@ impl Node {
         shared.groups.poke();
         shared.pool.join();
         wake_listeners(&shared, further_addresses);
-        let _ = signs.send(Sign::Stop);
+        let _ = signs.send(DetectorMessage::Stop);
         let _ = heartbeat.try_send(());
         shared.core.stop_links();
         shared.core.poke_alarms();

@@ -105,20 +105,20 @@ mod replicated;
 pub mod script_calls;
 pub mod server;
 
-pub use admission::http::Visit;
-pub use command::Migration;
+pub use admission::http::HttpAccess;
+pub use command::MigrateRequest;
 pub use command::{
-    ACL_FILE_BYTES_MAX, BlockingPop, ClientFilter, ClientKind, ClientTest, ClusterPosition,
-    HotKeysOptions, HotKeysRequest, LibraryStep, MODULES, NodeRequest, Position, Queued,
-    RdbContent, Reach, ScriptCall, SearchCall, SearchQuery, Step, Suspicion, Unblocked,
-    check_acl_line, parse_acl_file, parse_renames,
+    ACL_FILE_BYTES_MAX, BlockingPop, ClientCondition, ClientFilter, ClientKind, ClusterPosition,
+    CrashSuspicion, FeedPosition, HotKeysOptions, HotKeysRequest, JobStep, LibraryStep, MODULES,
+    NodeRequest, QueuedCommand, RdbContent, RequestKeys, ScriptCall, SearchCall, SearchQuery,
+    UnblockMode, check_acl_line, parse_acl_file, parse_renames,
 };
-pub use connection::calls::{Answered, CallCount, KeyUse, MonitorLine};
+pub use connection::calls::{CallCount, CommandStats, KeyUse, MonitorLine};
 pub use connection::node_state::NodeState;
 pub use connection::slow_call::{InMulti, LargePart, SlowCall};
-pub use connection::state::{Account, ConnState, MoveNotice, Profile};
-pub use connection::topics::Listening;
-pub use connection::tracking::{Choice, RunKeys, Tracking};
+pub use connection::state::{AclUser, ConnState, MoveNotice, Profile};
+pub use connection::topics::SubscriptionChange;
+pub use connection::tracking::{RunKeys, Tracking, TrackingMode};
 pub use framing::Protocol;
 pub use framing::inline::split_words;
 pub use framing::input::READ_BYTES;
@@ -127,19 +127,21 @@ pub use framing::parts::ColdReply;
 pub use framing::push::Push;
 pub use framing::windows::WindowWriter;
 pub use nodesync_commands::table::{PortableShape, Reply};
-pub use replicated::{Translated, Translator};
-pub use script_calls::caller::{Caller, Permits, ScriptConn, Target};
+pub use replicated::{ReplicationTranslator, TranslatedCommand};
+pub use script_calls::caller::{CallTarget, Caller, Permits, ScriptConn};
 pub use script_calls::forward::{DelegatedJob, ForwardedEnd, ReplyShapes};
 pub use script_calls::items::call_reply;
-pub use script_calls::job::{Job, JobAfter, JobEnd, JobHandle, ReadConsistency};
+pub use script_calls::job::{Job, JobEnd, JobHandle, JobPredecessor, ReadConsistency};
 pub use script_calls::values::{result_bytes, script_reply};
-pub use server::access::{Access, Reason};
+pub use server::access::{AccessControl, DenialReason};
 pub use server::audit::{AuditEvent, AuditKind, AuditLog, AuditedClient};
 pub use server::event_classes::EventClasses;
-pub use server::info::{Awaited, Limits, Password, PurgeRequest, REDIS_VERSION, ServerInfo};
-pub use server::parameters::{BesidePolicy, Changes, DirectiveParser, Parameters};
+pub use server::info::{
+    AwaitedFounders, Limits, Password, PurgeRequest, REDIS_VERSION, ServerInfo,
+};
+pub use server::parameters::{Changes, ChangesAroundPolicy, DirectiveParser, Parameters};
 pub use server::renames::{Renames, original_name};
 pub use server::sentinel::{SentinelQuery, SentinelSettings, SentinelView};
 pub use server::setting;
 pub use server::setting_kind::{parse_bytes, zone_name};
-pub use server::shard::{Condition, Shard, ShardNode, ShardQuery, Topology};
+pub use server::shard::{NodeHealth, Shard, ShardNode, ShardQuery, Topology};

@@ -13,14 +13,14 @@ use nodesync_commands::{Command, Edit, EditCollection, Idmp, Scripted, StreamCha
 
 use crate::admission::databases::RequestContext;
 use crate::admission::read_in;
-use crate::command::{self, Handler, LibraryStep, Step};
+use crate::command::{self, Handler, JobStep, LibraryStep};
 use crate::connection::state::ConnState;
 use crate::psync;
 use crate::server::info::{Limits, ServerInfo};
 
 /// The result of translating one command of the source.
 #[derive(Debug)]
-pub enum Translated {
+pub enum TranslatedCommand {
     /// A write or a Pub/Sub message was appended to the output, or nothing if no data changes.
     Encoded {
         /// True if the write may hold up the log for a while.
@@ -30,19 +30,19 @@ pub enum Translated {
     Library(LibraryStep),
 }
 
-const SHORT: Translated = Translated::Encoded { may_take_long: false };
+const SHORT: TranslatedCommand = TranslatedCommand::Encoded { may_take_long: false };
 
 /// Translates the commands of a source with the settings of one node.
-pub struct Translator {
+pub struct ReplicationTranslator {
     conn: ConnState,
 }
 
-impl Translator {
+impl ReplicationTranslator {
     /// A translator for a cluster of this feature level.
-    pub fn new(server_info: Arc<ServerInfo>, level: Level) -> Translator {
+    pub fn new(server_info: Arc<ServerInfo>, level: Level) -> ReplicationTranslator {
         let mut conn = ConnState::new(0, server_info);
         conn.node.level = level;
-        Translator { conn }
+        ReplicationTranslator { conn }
     }
 
     /// The limits of the node.
@@ -80,7 +80,7 @@ impl Translator {
         source: &psync::Command,
         clock: UnixTime,
         out: &mut Vec<u8>,
-    ) -> Result<Translated, String> {
+    ) -> Result<TranslatedCommand, String> {
         let (request, spans) = Args::join(&source.words).ok_or("it is too long")?;
         let args = Args::new(&request, &spans);
         let spec = command::find(args.at(0)).ok_or("NodeSync has no such command")?;
@@ -98,10 +98,10 @@ impl Translator {
             }
             (Handler::Script(parse), _) => {
                 return match parse(args).map_err(text_of)? {
-                    Step::Library(step) => Ok(Translated::Library(step)),
+                    JobStep::Library(step) => Ok(TranslatedCommand::Library(step)),
                     // Redis 6 replicates its script cache. Skip that: clients reload after
                     // NOSCRIPT.
-                    Step::Load(_) | Step::Flush => Ok(SHORT),
+                    JobStep::Load(_) | JobStep::Flush => Ok(SHORT),
                     _ => Err("the source must replicate the effects of scripts".into()),
                 };
             }
@@ -137,7 +137,7 @@ impl Translator {
             add.idmp = Some(Idmp { producer, message: message.as_deref() });
         }
         command.encode(out);
-        Ok(Translated::Encoded { may_take_long: command.may_take_long() })
+        Ok(TranslatedCommand::Encoded { may_take_long: command.may_take_long() })
     }
 }
 

@@ -24,8 +24,8 @@ use nodesync_base::types::{
 use nodesync_commands::{Command, Scripted};
 use nodesync_lua::{CallReply, CallWords, Host, Isolated, Resp, Stopped};
 use nodesync_protocol::{
-    AuditEvent, MonitorLine, NodeRequest, Permits, Reply, ScriptCall, ScriptConn, Step, Target,
-    call_reply, result_bytes, script_reply,
+    AuditEvent, CallTarget, JobStep, MonitorLine, NodeRequest, Permits, Reply, ScriptCall,
+    ScriptConn, call_reply, result_bytes, script_reply,
 };
 use nodesync_store::slot::slot_number;
 use nodesync_store::{
@@ -66,7 +66,7 @@ const MESSAGE_BYTES: usize = 1 << 10;
 
 /// The kind of Lua code that the interpreter runs.
 #[derive(Clone, Copy)]
-pub enum Task<'a> {
+pub enum ScriptTask<'a> {
     /// A script of EVAL or EVALSHA.
     Script,
     /// The function of this call.
@@ -126,7 +126,7 @@ pub trait ScriptNode {
     }
 
     /// Reports that a task begins, or with `None` that it ends. SCRIPT KILL works only in between.
-    fn set_task(&self, _: Option<Task<'_>>) {}
+    fn set_task(&self, _: Option<ScriptTask<'_>>) {}
 
     /// Reports that the task is suspended. A kill that the task has not seen yet must still reach
     /// it.
@@ -253,7 +253,7 @@ pub(super) struct Workspace {
     budget_before_step: WorkBudget,
     /// True once a write of the job has found the budget spent, or a protected document.
     pub fails_whole_unit: bool,
-    /// The prefixes of the job's [`Step::Protect`]s so far. `None` before the first.
+    /// The prefixes of the job's [`JobStep::Protect`]s so far. `None` before the first.
     protected: Option<Vec<Bytes>>,
     is_fresh: bool,
     /// True for jobs that only read, and may see an old state.
@@ -420,13 +420,13 @@ impl Workspace {
     }
 
     /// Checks the keys that scripts declare: a job that would wait for one need not begin.
-    pub fn check_declared(&self, steps: &[Step]) -> Result<(), Interrupted> {
+    pub fn check_declared(&self, steps: &[JobStep]) -> Result<(), Interrupted> {
         if self.busy.is_empty() && self.transaction.store().layout_revision() == 0 {
             return Ok(());
         }
         let mut name = Vec::new();
         for step in steps {
-            let Step::Run(call) = step else { continue };
+            let JobStep::Run(call) = step else { continue };
             for key in call.keys() {
                 name.clear();
                 call.database.qualify_into(key, &mut name);
@@ -729,7 +729,7 @@ impl Workspace {
     }
 }
 
-impl Target for Workspace {
+impl CallTarget for Workspace {
     fn execute(&mut self, command: Command<'_>) -> Result<Outcome, Stopped> {
         self.run(command).map_err(|interrupted| self.stop(interrupted))
     }
@@ -785,12 +785,12 @@ impl ScriptHost {
     }
 
     /// Begins a script.
-    pub fn begin(&mut self, task: Task<'_>, conn: Box<ScriptConn>, permits: Permits) {
+    pub fn begin(&mut self, task: ScriptTask<'_>, conn: Box<ScriptConn>, permits: Permits) {
         let Workspace { node, time, has_called_write, .. } = &mut self.workspace;
         *time = None;
         *has_called_write = false;
         node.set_task(Some(task));
-        let is_load = matches!(task, Task::Load);
+        let is_load = matches!(task, ScriptTask::Load);
         let begun = node.now();
         self.running = Some(RunningScript { conn, permits, is_load, begun });
     }

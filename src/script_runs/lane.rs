@@ -22,7 +22,7 @@ use std::time::Duration;
 
 use nodesync_base::clock::Now;
 use nodesync_base::types::{Failure, Key, Outcome, Predecessor, Rejected, Unserved};
-use nodesync_protocol::{Job, JobAfter, JobEnd, ReadConsistency, Reply, Step};
+use nodesync_protocol::{Job, JobEnd, JobPredecessor, JobStep, ReadConsistency, Reply};
 use nodesync_service::{RepairWait, Ticket};
 use nodesync_store::{ColdMiss, PrefetchedValues, ReaderJob, Store};
 
@@ -208,7 +208,7 @@ impl<L> Lane<L> {
     }
 
     /// The steps of the unit that was launched last.
-    pub fn latest(&self) -> &[Step] {
+    pub fn latest(&self) -> &[JobStep] {
         let LaneCursor { job, step, .. } = self.cursor;
         let job = &self.jobs[job - usize::from(step == 0)].job;
         let end = if step == 0 { job.steps.len() } else { step };
@@ -216,14 +216,14 @@ impl<L> Lane<L> {
     }
 
     /// The steps that are not launched yet.
-    pub fn upcoming(&self) -> impl Iterator<Item = &Step> {
+    pub fn upcoming(&self) -> impl Iterator<Item = &JobStep> {
         let jobs = self.jobs.range(self.cursor.job..);
         jobs.flat_map(|pending| &pending.job.steps).skip(self.cursor.step)
     }
 
     /// The last steps of the previous few jobs, and all upcoming steps. Scripts that have yet to
     /// arrive are likely to need the same keys.
-    pub fn nearby_steps(&self) -> impl Iterator<Item = &Step> {
+    pub fn nearby_steps(&self) -> impl Iterator<Item = &JobStep> {
         let previous = self.jobs.range(..self.cursor.job).rev().take(PREVIOUS_JOBS);
         previous.filter_map(|pending| pending.job.steps.last()).chain(self.upcoming())
     }
@@ -237,7 +237,7 @@ impl<L> Lane<L> {
     /// complete.
     pub fn predecessor(&self) -> Option<Predecessor> {
         match self.jobs[0].job.after {
-            Some(JobAfter::Write(predecessor)) => Some(predecessor),
+            Some(JobPredecessor::Write(predecessor)) => Some(predecessor),
             _ => None,
         }
     }
@@ -268,7 +268,7 @@ impl<L> Lane<L> {
     /// share an entry: an EXEC may rely on that instead of the key states of its WATCH.
     pub fn is_amid_commands(&self) -> bool {
         let (job, at) = self.next();
-        matches!(job.steps.get(..=at), Some([.., Step::Logged(_), Step::Logged(_)]))
+        matches!(job.steps.get(..=at), Some([.., JobStep::Logged(_), JobStep::Logged(_)]))
     }
 
     /// True if the client must get the replies so far before the next unit runs.
@@ -335,7 +335,9 @@ impl<L> PendingJob<L> {
         }
         while self.settled < end {
             self.settle(match self.job.steps[self.settled] {
-                Step::Logged(_) => JobEnd::of_outcome(Outcome::Failed(Failure::Unserved(unserved))),
+                JobStep::Logged(_) => {
+                    JobEnd::of_outcome(Outcome::Failed(Failure::Unserved(unserved)))
+                }
                 _ => JobEnd::of_replies(vec![Reply::Unserved(unserved)], Vec::new()),
             });
         }
@@ -386,7 +388,9 @@ impl<L> Lanes<L> {
     /// Appends a job to its client's lane. `arrival` is the ticket of the next request.
     pub fn submit(&mut self, reply_to: L, job: Job, arrival: Ticket, deadline: Now) {
         let id = match &job.after {
-            Some(JobAfter::Job(before)) if before.has_completed() != Some(true) => before.lane(),
+            Some(JobPredecessor::Job(before)) if before.has_completed() != Some(true) => {
+                before.lane()
+            }
             _ => Some(self.open_lane(deadline)),
         };
         let (begun, bytes_before) = (Now(0), id.map_or(0, |id| self[id].settled_bytes));
@@ -529,7 +533,7 @@ impl<L> Lanes<L> {
     /// interpreter, `end` makes the result of that job.
     pub fn stop_with(&mut self, id: LaneId, end: impl FnOnce(Job) -> JobEnd) {
         let is_concerned = |pending: &mut PendingJob<L>| {
-            pending.settled == 0 && !matches!(pending.job.steps.first(), Some(Step::Logged(_)))
+            pending.settled == 0 && !matches!(pending.job.steps.first(), Some(JobStep::Logged(_)))
         };
         if let Some(PendingJob { reply_to, job, steps, .. }) =
             self[id].jobs.pop_front_if(is_concerned)
@@ -571,7 +575,7 @@ impl<L> Lanes<L> {
     pub fn refuse_scripts(&mut self, id: LaneId, unserved: Unserved) {
         let pending = &mut self[id].jobs[0];
         let steps = pending.job.steps[pending.settled..].iter();
-        let scripts = steps.take_while(|step| !matches!(step, Step::Logged(_))).count();
+        let scripts = steps.take_while(|step| !matches!(step, JobStep::Logged(_))).count();
         pending.refuse(pending.settled + scripts, unserved);
         self.close(id);
     }

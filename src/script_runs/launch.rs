@@ -13,7 +13,7 @@ use std::sync::Arc;
 use nodesync_base::clock::Now;
 use nodesync_base::types::groups::ForeignId;
 use nodesync_base::types::{Database, Key, KeyState, Predecessor, QueuePlace, RequestId};
-use nodesync_protocol::{JobEnd, ReadConsistency, Step};
+use nodesync_protocol::{JobEnd, JobStep, ReadConsistency};
 use nodesync_service::{RepairWait, Request};
 use nodesync_store::{ReadWriteSet, StagedWrites, Store};
 
@@ -170,7 +170,7 @@ impl<L> Scripts<L> {
         let mut keys = Vec::with_capacity(lanes.len());
         for (job, at) in lanes.map(|lane| lane.next()) {
             // The stored name of a key in another database would need a copy.
-            if let Some(Step::Run(call)) = job.steps.get(at)
+            if let Some(JobStep::Run(call)) = job.steps.get(at)
                 && call.database == Database::ZERO
             {
                 keys.extend(call.keys().next());
@@ -349,7 +349,7 @@ impl<L> Scripts<L> {
         let (job, at) = lane.begin_next(turn.now);
         let level = job.caller.level;
         let forwarded = job.foreign_id();
-        let (outcome, result) = if matches!(job.steps.get(at), Some(Step::Logged(_))) {
+        let (outcome, result) = if matches!(job.steps.get(at), Some(JobStep::Logged(_))) {
             let mut is_declared = |key: &[u8]| {
                 lane.stages_writes
                     || turn

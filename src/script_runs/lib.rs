@@ -108,7 +108,7 @@ mod speculator;
 mod tests;
 
 pub use delegation::{DelegatedCalls, LeaderReport};
-pub use host::{ScriptNode, Task};
+pub use host::{ScriptNode, ScriptTask};
 pub use requests::ScriptShell;
 
 use std::collections::VecDeque;
@@ -119,7 +119,7 @@ use std::time::Duration;
 use nodesync_base::clock::Now;
 use nodesync_base::types::{Outcome, QueuePlace, Rejected, Unknown, WorkingMemory};
 use nodesync_lua::Engine;
-use nodesync_protocol::{Job, JobEnd, MonitorLine, ReadConsistency, Reply, ScriptConn, Step};
+use nodesync_protocol::{Job, JobEnd, JobStep, MonitorLine, ReadConsistency, Reply, ScriptConn};
 use nodesync_store::Savepoint;
 
 use self::claim::Claim;
@@ -382,8 +382,10 @@ impl<L> Scripts<L> {
             // The errors still go through a round, because the result of a forwarded job needs an
             // entry.
             let (job, at) = lane.begin_next(now);
-            for step in job.steps[at..].iter_mut().filter(|step| !matches!(step, Step::Logged(_))) {
-                *step = Step::Failed(Reply::error(pool.name_holder(MEMORY_IS_HELD)));
+            for step in
+                job.steps[at..].iter_mut().filter(|step| !matches!(step, JobStep::Logged(_)))
+            {
+                *step = JobStep::Failed(Reply::error(pool.name_holder(MEMORY_IS_HELD)));
             }
             lane.attempts.deadline = now + self.timeout;
             self.lanes.resume(&[id]);

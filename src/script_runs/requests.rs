@@ -12,7 +12,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use nodesync_base::clock::Now;
 use nodesync_base::types::{Key, KeyState, Rejected, RequestId, Reserved, UnixTime, Version};
-use nodesync_protocol::{AuditEvent, JobEnd, MonitorLine, ReplyShapes, Suspicion};
+use nodesync_protocol::{AuditEvent, CrashSuspicion, JobEnd, MonitorLine, ReplyShapes};
 use nodesync_service::{Answer, DELAY_MAX, Request, RequestHandle, SIBLINGS_MIN, Ticket};
 use nodesync_store::{StagedResults, StagedWrites};
 
@@ -92,7 +92,7 @@ pub(super) struct SentUnit {
     pub shapes: ReplyShapes,
     /// Marks the unit's calls as possibly fatal until the leader reports on them. `None` for the
     /// check of a preceding write.
-    pub suspicion: Option<Suspicion>,
+    pub suspicion: Option<CrashSuspicion>,
 }
 
 /// The lanes of these units, in their order. A lane has one turn in a round.

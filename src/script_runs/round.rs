@@ -27,15 +27,15 @@ use nodesync_base::types::{Database, Key, KeyState, Predecessor, Reserved};
 use nodesync_commands::{Command, Scripted};
 use nodesync_lua::{Aborted, Engine, Host, Resp};
 use nodesync_protocol::{
-    AuditEvent, AuditKind, Caller, ForwardedEnd, Job, JobEnd, MonitorLine, Permits,
-    ReadConsistency, Reply, ScriptCall, ScriptConn, Step, script_reply,
+    AuditEvent, AuditKind, Caller, ForwardedEnd, Job, JobEnd, JobStep, MonitorLine, Permits,
+    ReadConsistency, Reply, ScriptCall, ScriptConn, script_reply,
 };
 use nodesync_store::{OptimisticTransaction, ReadWriteSet, Savepoint, StagedWrites};
 
 use self::invocation::Callee;
 use super::host::{
-    BlockedKeys, Interrupted, JobMessages, KILLED, MEMORY_LIMIT_MIN, ScriptHost, ScriptNode, Task,
-    Workspace,
+    BlockedKeys, Interrupted, JobMessages, KILLED, MEMORY_LIMIT_MIN, ScriptHost, ScriptNode,
+    ScriptTask, Workspace,
 };
 use super::lane::LaneId;
 use super::requests::{LaunchedUnit, TentativeResult};
@@ -326,12 +326,12 @@ impl Round {
         if has_groups && !is_speculative {
             let needs_groups = |step| self.needs_groups(step, job.has_searched && at == 0);
             // A change of libraries is forwarded to the metadata group, then to all others.
-            if steps.iter().any(Step::changes_libraries) || steps.iter().any(needs_groups) {
+            if steps.iter().any(JobStep::changes_libraries) || steps.iter().any(needs_groups) {
                 return Err(Interrupted::Elsewhere(0));
             }
         }
         if job.is_forwarded()
-            && job.steps.iter().any(Step::changes_libraries)
+            && job.steps.iter().any(JobStep::changes_libraries)
             && self.node.store().layout().is_some_and(|layout| !layout.keeps_metadata())
         {
             return Err(Interrupted::Elsewhere(METADATA_SLOT));
@@ -415,7 +415,7 @@ impl Round {
         // all.
         let fails_whole_unit = self.with(|it| it.fails_whole_unit);
         let failed = if fails_whole_unit { job.unit_at(at) } else { at..at + 1 };
-        job.steps[failed].fill_with(|| Step::Failed(error.clone()));
+        job.steps[failed].fill_with(|| JobStep::Failed(error.clone()));
         // These steps never run again. Their flushes are undone, but their denials have happened.
         let earlier = if fails_whole_unit { 0 } else { self.with(|it| it.audited_before_step) };
         for event in self.take_audited().into_iter().skip(earlier) {
@@ -426,10 +426,10 @@ impl Round {
     }
 
     /// True if a step needs the script caches of other groups (`groups/routing/script_cache.rs`).
-    fn needs_groups(&self, step: &Step, has_searched: bool) -> bool {
+    fn needs_groups(&self, step: &JobStep, has_searched: bool) -> bool {
         let is_unknown =
             |sha: Vec<u8>| self.with(|workspace| workspace.transaction.script(&sha)).is_none();
-        matches!(step, Step::Load(_) | Step::Flush)
+        matches!(step, JobStep::Load(_) | JobStep::Flush)
             || !has_searched && step.script_names().any(is_unknown)
     }
 
@@ -442,16 +442,16 @@ impl Round {
     ) -> Result<Reply, Interrupted> {
         let timer = &self.node.store().timer;
         let is_timed = match &job.steps[at] {
-            Step::Run(_) => true,
+            JobStep::Run(_) => true,
             // A write is timed where it is applied.
-            Step::Store(queued) => queued.command().is_timed() && !queued.command().is_write(),
+            JobStep::Store(queued) => queued.command().is_timed() && !queued.command().is_write(),
             _ => false,
         };
         let began = is_timed.then(|| timer.now());
         let reply = self.run_step(engine, job, at);
         match (&job.steps[at], began) {
-            (Step::Run(call), Some(began)) => timer.report_words(&mut call.words(), began),
-            (Step::Store(queued), Some(began)) => {
+            (JobStep::Run(call), Some(began)) => timer.report_words(&mut call.words(), began),
+            (JobStep::Store(queued), Some(began)) => {
                 timer.report_command(&queued.command(), timer.now().since(began), None);
             }
             _ => {}
@@ -470,14 +470,18 @@ impl Round {
         }
         let Job { steps, caller, is_transaction, .. } = job;
         Ok(match &steps[at] {
-            Step::Run(call) if engine.is_suspended() => return self.resume(engine, call, caller),
-            Step::Run(call) if call.is_function => return self.call_function(engine, call, caller),
-            Step::Library(step) => return self.library_step(engine, step, caller),
-            Step::Run(call) => return self.call(engine, call, caller),
-            Step::Load(_) if caller.memory_is_full() && !self.allow_oom(caller) => {
+            JobStep::Run(call) if engine.is_suspended() => {
+                return self.resume(engine, call, caller);
+            }
+            JobStep::Run(call) if call.is_function => {
+                return self.call_function(engine, call, caller);
+            }
+            JobStep::Library(step) => return self.library_step(engine, step, caller),
+            JobStep::Run(call) => return self.call(engine, call, caller),
+            JobStep::Load(_) if caller.memory_is_full() && !self.allow_oom(caller) => {
                 Reply::Unserved(caller.oom_reason().into())
             }
-            Step::Load(text) => {
+            JobStep::Load(text) => {
                 let sha = nodesync_lua::sha(text);
                 if let Err(error) = engine.compile(&sha, text) {
                     return Ok(script_reply(Resp::Error(error)));
@@ -487,34 +491,34 @@ impl Round {
                 });
                 Reply::bulk(&sha)
             }
-            Step::Exists(names) => self.with(|workspace| {
+            JobStep::Exists(names) => self.with(|workspace| {
                 workspace.check_fresh()?;
                 let exists = |sha: &Vec<u8>| {
                     Reply::Integer(workspace.transaction.script(sha).is_some().into())
                 };
                 Ok(Reply::Array(names.iter().map(exists).collect()))
             })?,
-            Step::Show(name) => self.with(|workspace| {
+            JobStep::Show(name) => self.with(|workspace| {
                 workspace.check_fresh()?;
                 let unknown = Reply::error("NOSCRIPT No matching script.");
                 Ok(workspace.transaction.script(name).map_or(unknown, Reply::Bulk))
             })?,
-            Step::Flush => {
+            JobStep::Flush => {
                 self.with(|workspace| workspace.transaction.add(Scripted::Flush));
                 Reply::OK
             }
-            Step::Store(queued) if !*is_transaction => self.run_bundled(queued.command())?,
-            Step::Store(queued) => {
+            JobStep::Store(queued) if !*is_transaction => self.run_bundled(queued.command())?,
+            JobStep::Store(queued) => {
                 queued.reply(self.with(|workspace| workspace.run(queued.command()))?, caller)
             }
-            Step::Failed(reply) => reply.clone(),
-            Step::Protect(prefixes) => {
+            JobStep::Failed(reply) => reply.clone(),
+            JobStep::Protect(prefixes) => {
                 self.with(|workspace| workspace.protect(prefixes));
                 Reply::Null
             }
             // The gateway has declined any job with a guard.
-            Step::Guard(_) => Reply::Null,
-            Step::Logged(encoded) => {
+            JobStep::Guard(_) => Reply::Null,
+            JobStep::Logged(encoded) => {
                 let command = Command::decode_all(encoded).next().and_then(Result::ok);
                 self.run_bundled(command.expect("the session has encoded it"))?
             }
@@ -588,7 +592,7 @@ impl Round {
     /// Prepares the host for a task, and calls `run` with the task's random seed and the host.
     fn hosted<T>(
         &self,
-        task: Task<'_>,
+        task: ScriptTask<'_>,
         caller: &mut Caller,
         database: Database,
         permits: Permits,

@@ -11,12 +11,12 @@ use std::rc::Rc;
 
 use nodesync_base::types::{Consumer, Metadata, Reserved};
 use nodesync_lua::Engine;
-use nodesync_protocol::{Reply, Step};
+use nodesync_protocol::{JobStep, Reply};
 use nodesync_service::Ticket;
 
 use super::host::{KILLED, MEMORY_LIMIT_MIN, ScriptNode};
 use super::round::SpeculativeRun;
-use crate::speculation::{Speculation, Work};
+use crate::speculation::{Speculation, TransactionPart};
 
 /// While this many runs are suspended, further runs guess unknown outcomes instead of waiting.
 const SUSPENDED_MAX: usize = 64;
@@ -45,7 +45,7 @@ impl Speculator {
         ticket: Ticket,
         mut speculation: Speculation,
     ) -> Speculation {
-        let is_killed = fail_killed_scripts(&**node, &mut speculation.works);
+        let is_killed = fail_killed_scripts(&**node, &mut speculation.client_parts);
         let libraries = node.store().libraries().digest();
         let suspended = self.suspended.remove(&ticket).map(|(run, _)| run);
         // A function must not read data that was written after its library was replaced.
@@ -107,17 +107,17 @@ impl Speculator {
 }
 
 /// Replaces each script that was killed since its suspension with an error. True if there was any.
-fn fail_killed_scripts(node: &dyn ScriptNode, works: &mut [Work]) -> bool {
+fn fail_killed_scripts(node: &dyn ScriptNode, client_parts: &mut [TransactionPart]) -> bool {
     let mut is_any_killed = false;
-    for work in works {
-        if let Work::Job(job) = work
+    for work in client_parts {
+        if let TransactionPart::Job(job) = work
             && let Some(suspension) = job.suspended
-            && let Some(Step::Run(call)) = job.steps.get(suspension.step)
+            && let Some(JobStep::Run(call)) = job.steps.get(suspension.step)
             && node
                 .suspended_killed_at(call.is_function)
                 .is_some_and(|at| at.0 >= suspension.since_micros)
         {
-            job.steps[suspension.step] = Step::Failed(Reply::error(KILLED));
+            job.steps[suspension.step] = JobStep::Failed(Reply::error(KILLED));
             job.suspended = None;
             is_any_killed = true;
         }

@@ -223,7 +223,7 @@ impl Answers {
 
 /// The part of an applied entry that a client or the replica of this node waits for.
 #[derive(Debug)]
-pub enum Consequence {
+pub enum AppliedEffect {
     /// The answer to a request of this process.
     Answer(RequestId, Answer),
     /// The digest of a checkpoint, which may take a while to compute. The replica gets it as
@@ -255,16 +255,16 @@ pub fn consequence(
     index: Index,
     own: Option<RequestId>,
     applied: Applied,
-) -> Result<Option<Consequence>, Superseded> {
+) -> Result<Option<AppliedEffect>, Superseded> {
     match (applied, own) {
         (Applied::Done(outcomes), Some(id)) => {
-            Ok(Some(Consequence::Answer(id, Answer::Outcomes(outcomes, index))))
+            Ok(Some(AppliedEffect::Answer(id, Answer::Outcomes(outcomes, index))))
         }
         (Applied::Void, Some(id)) => {
-            Ok(Some(Consequence::Answer(id, Answer::Unserved(Rejected::Unreadable.into()))))
+            Ok(Some(AppliedEffect::Answer(id, Answer::Unserved(Rejected::Unreadable.into()))))
         }
         (Applied::Stale, Some(_)) => Err(Superseded),
-        (Applied::Checkpoint { digest }, _) => Ok(Some(Consequence::Digest(index, digest))),
+        (Applied::Checkpoint { digest }, _) => Ok(Some(AppliedEffect::Digest(index, digest))),
         // A duplicate needs no answer: the first copy has already brought it.
         _ => Ok(None),
     }

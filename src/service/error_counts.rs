@@ -20,7 +20,7 @@ pub struct ErrorCounts {
 }
 
 impl ErrorCounts {
-    /// Adds the errors of [`Answered`](nodesync_protocol::Answered).
+    /// Adds the errors of [`CommandStats`](nodesync_protocol::CommandStats).
     pub fn add(&mut self, errors: &[(Cow<'static, str>, u64)]) {
         self.retained.follow(|| {
             for (code, count) in errors {

@@ -24,11 +24,11 @@ use nodesync_store::{Change, Handover, Store, Writer};
 
 use self::backlog::{Backlog, move_oldest_entry};
 
-pub use changes_command::{Followed, Following};
+pub use changes_command::{ChangesCursor, ChangesProgress};
 pub(crate) use replica_stream::ReplicaStream;
 pub use replica_stream::{library_loss, replica_commands};
 pub(crate) use replicas::{Checkpoint, HistoryId};
-pub use replicas::{RedisReplicas, ReplicaLink, ReplicaNews};
+pub use replicas::{RedisReplicas, ReplicaEvent, ReplicaLink};
 
 /// The reply to CHANGES at a node without a feed.
 pub const NO_FEED: &str = "ERR this node keeps no changes: start it with --feed-memory";
@@ -57,7 +57,7 @@ pub struct Feed {
 
 /// The changes that follow a given position, up to the end of an entry.
 #[derive(Debug, PartialEq, Eq)]
-pub struct Page {
+pub struct FeedPage {
     /// The position to continue from.
     pub next: Index,
     /// All changes up to that position, in order.
@@ -254,12 +254,12 @@ impl Feed {
     ///
     /// # Errors
     /// [`Compacted`] if some of these changes are no longer kept.
-    pub fn page(&self, since: Option<Index>, count: usize) -> Result<Page, Compacted> {
+    pub fn page(&self, since: Option<Index>, count: usize) -> Result<FeedPage, Compacted> {
         let since = since.unwrap_or(self.latest);
         if since < self.oldest {
             return Err(Compacted { oldest: self.oldest });
         }
-        Ok(Page::of(&self.changes, self.latest, since, count))
+        Ok(FeedPage::of(&self.changes, self.latest, since, count))
     }
 
     /// A [page](Feed::page) for a Redis replica, in which changes with a delta may lack their
@@ -267,33 +267,33 @@ impl Feed {
     ///
     /// # Errors
     /// [`Compacted`] if some of these changes are no longer kept.
-    pub fn replica_page(&self, since: Option<Index>, count: usize) -> Result<Page, Compacted> {
+    pub fn replica_page(&self, since: Option<Index>, count: usize) -> Result<FeedPage, Compacted> {
         let oldest = self.backlog.oldest();
         match since {
             Some(since) if since < oldest => Err(Compacted { oldest }),
             Some(since) if since < self.oldest => {
-                Ok(Page::of(self.backlog.changes(), self.oldest, since, count))
+                Ok(FeedPage::of(self.backlog.changes(), self.oldest, since, count))
             }
             _ => self.page(since, count),
         }
     }
 }
 
-impl Page {
+impl FeedPage {
     /// About `count` changes after `since`, from a list of `all` changes up to the entry `latest`.
-    fn of(all: &VecDeque<Change>, latest: Index, since: Index, count: usize) -> Page {
+    fn of(all: &VecDeque<Change>, latest: Index, since: Index, count: usize) -> FeedPage {
         let first = all.partition_point(|change| change.index <= since);
         let last = all.get(first.saturating_add(count.max(1)) - 1);
         let Some(last) = last.map(|change| change.index) else {
             // A position never goes back, even if the client comes from a node that was ahead of
             // this one.
-            return Page {
+            return FeedPage {
                 next: latest.max(since),
                 changes: all.range(first..).cloned().collect(),
             };
         };
         let end = all.partition_point(|change| change.index <= last);
-        Page { next: last, changes: all.range(first..end).cloned().collect() }
+        FeedPage { next: last, changes: all.range(first..end).cloned().collect() }
     }
 }
 

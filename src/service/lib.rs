@@ -88,7 +88,7 @@ mod write_chunks;
 
 pub use background::declarer::{ClusterView, Declarer, PendingDeclaration};
 pub use background::evictor::Evictor;
-pub use background::sweeper::{SWEEP_TIMEOUT, Sweep, Sweeper};
+pub use background::sweeper::{BackgroundStep, SWEEP_TIMEOUT, Sweeper};
 pub use batching::LONG_BATCH_BYTES;
 pub use batching::coalescer::{
     Coalescer, LoopClient, OverdueRequests, RequestTag, Requester, SharedAnswer, SharedInbox,
@@ -97,14 +97,14 @@ pub use batching::commit_delay::{CommitDelay, DELAY_MAX, DelayClass, SIBLINGS_MI
 pub use batching::gathering::Gathering;
 pub use blocking::pops::cold_counts;
 pub use blocking::pops::{
-    BlockedId, Counts, PopState, PopWork, Popped, Served, WaitingPops, Wants,
+    BlockedId, ElementCounts, PopState, PopWakeups, PopWork, Popped, WaitingPops, Wants,
 };
 pub use blocking::turns::{YIELD_MAX, other_proposer};
 pub use blocking::wait_queues::{Availability, OfferResponse, WaitQueues, available};
 pub use cold::load_wait::{LoadAdmission, LoadWait};
 pub use cold::write_loads::{RepairWait, with_damage};
 pub use completion::{
-    Answer, Answers, CancelToken, ClientAnswer, Consequence, Inbox, ReplyTo, Superseded, Ticket,
+    Answer, Answers, AppliedEffect, CancelToken, ClientAnswer, Inbox, ReplyTo, Superseded, Ticket,
     consequence, own_request,
 };
 #[cfg(feature = "test-support")]
@@ -117,14 +117,14 @@ pub use discovery::sentinel::{MasterChange, MasterWatch, SentinelHosts, Sentinel
 pub use error_counts::ErrorCounts;
 pub use feed::NO_FEED;
 pub use feed::{
-    Compacted, Feed, Followed, Following, Page, RedisReplicas, ReplicaLink, ReplicaNews,
-    library_loss, replica_commands,
+    ChangesCursor, ChangesProgress, Compacted, Feed, FeedPage, RedisReplicas, ReplicaEvent,
+    ReplicaLink, library_loss, replica_commands,
 };
-pub use follow::{Follower, Need};
+pub use follow::{Follower, FollowerAction};
 pub use forwarding::forwarded::{
     ChangesQuery, ForwardedRequest, Forwarder, ListenRequest, RoutedCommand, SubscribersQuery,
 };
-pub use forwarding::forwarded::{Target, with_bytes};
+pub use forwarding::forwarded::{RouteTarget, with_bytes};
 pub use forwarding::rendering::Rendering;
 pub use forwarding::{plan, retry};
 pub use node_view::{
@@ -134,19 +134,21 @@ pub use node_view::{
 };
 pub use pubsub::message_order::{Marker, MessageOrder};
 pub use pubsub::notifications::{keyspace_topics, notify};
-pub use pubsub::subscriptions::{Heard, Listeners, Subscriptions};
+pub use pubsub::subscriptions::{DuplicateFilter, Listeners, Subscriptions};
 pub use search::{CutCheck, admit_partial, query_time};
 pub use search::{
     IndexUpkeep, SearchContext, SearchEnd, SearchJob, SearchProgress, Share, cursor_time,
 };
 pub use shell::cancellation::CancellableInbox;
 pub use shell::classifier::CommandClassifier;
-pub use shell::held_work::HeldWork;
+pub use shell::held_work::BlockedApplyQueue;
 pub use shell::outside::{ApplyWork, Delegate, Outside};
 pub use shell::parked_reads::ParkedReads;
 pub use shell::request_tickets::exchange_request_tickets;
 pub use shell::snapshot_target::SnapshotTarget;
-pub use shell::{AfterStep, Failure, Request, RequestHandle, Shell, Taken};
-pub use tracking::{ChangeSource, Stale, TrackedKeys, TrackingCounts, TrackingLimits, stale_after};
+pub use shell::{AfterStep, FatalError, Request, RequestHandle, Shell, StampedWrites};
+pub use tracking::{
+    ChangeSource, InvalidatedKeys, TrackedKeys, TrackingCounts, TrackingLimits, stale_after,
+};
 pub use wait::{Wait, WaitingForReplicas, held_indexes};
 pub use write_chunks::{CHUNK_WORK_MAX, Withheld, work_done};

@@ -13,14 +13,14 @@ use nodesync_base::types::{
 };
 use nodesync_commands::Command;
 use nodesync_protocol::{
-    Answered, BlockingPop, Job, JobEnd, Listening, Migration, NodeRequest, Profile, Push, Reply,
-    RunKeys, Unblocked,
+    BlockingPop, CommandStats, Job, JobEnd, MigrateRequest, NodeRequest, Profile, Push, Reply,
+    RunKeys, SubscriptionChange, UnblockMode,
 };
 use nodesync_raft::replica::Status;
 use nodesync_store::{ReaderJob, Store};
 
 use crate::blocking::pops::{BlockedId, PopState};
-use crate::feed::{Compacted, Page, RedisReplicas};
+use crate::feed::{Compacted, FeedPage, RedisReplicas};
 use crate::search::{SearchEnd, SearchJob};
 use crate::tracking::ChangeSource;
 use crate::wait::Wait;
@@ -166,14 +166,14 @@ pub trait StoreReads {
 
     /// The latest changes of keys. `None` if the node does not keep them: see
     /// [`Feed::page`](super::Feed::page).
-    fn changes(&self, since: Option<Index>, count: usize) -> Option<Result<Page, Compacted>>;
+    fn changes(&self, since: Option<Index>, count: usize) -> Option<Result<FeedPage, Compacted>>;
 
     /// Those changes for a replica of Redis: see [`Feed::replica_page`](super::Feed::replica_page).
     fn replica_changes(
         &self,
         since: Option<Index>,
         count: usize,
-    ) -> Option<Result<Page, Compacted>>;
+    ) -> Option<Result<FeedPage, Compacted>>;
 }
 
 /// Commands that the node executes for the client: questions, subscriptions, scripts, queries.
@@ -183,7 +183,7 @@ pub trait NodeCommands {
 
     /// Changes the subscriptions of the client. Calls `say` for each message that was published to
     /// it before the change.
-    fn listen(&self, listening: &Listening, say: &mut dyn FnMut(&Push));
+    fn listen(&self, listening: &SubscriptionChange, say: &mut dyn FnMut(&Push));
 
     /// Calls a function with the node's list of the replicas that have sent PSYNC.
     fn redis_replicas<T>(&self, act: impl FnOnce(&mut RedisReplicas) -> T) -> T;
@@ -231,7 +231,7 @@ pub trait WakeUps {
     fn end_wait(&self);
 
     /// How CLIENT UNBLOCK has ended the client's wait, if it has.
-    fn unblocked(&self) -> Option<Unblocked>;
+    fn unblocked(&self) -> Option<UnblockMode>;
 }
 
 /// The limits of the node that hold back or refuse a command before it is proposed.
@@ -255,7 +255,7 @@ pub trait Administration {
 
     /// Begins MIGRATE at the first call, and returns its reply once it has ended. The node wakes
     /// the client then.
-    fn migrate(&self, migration: &Arc<Migration>) -> Option<Reply>;
+    fn migrate(&self, migration: &Arc<MigrateRequest>) -> Option<Reply>;
 
     /// The time until which CLIENT PAUSE holds back a command, if it does. The node wakes the
     /// client if the pause ends earlier. `is_write` is called only during a pause.
@@ -306,7 +306,12 @@ pub trait Monitoring {
     fn count(&self, kind: RunKind);
 
     /// Counts answered commands. `awaited`: the entry that the latest of them have waited for.
-    fn count_answered(&self, profile: &Profile, answered: &Answered, awaited: Option<AwaitedEntry>);
+    fn count_answered(
+        &self,
+        profile: &Profile,
+        answered: &CommandStats,
+        awaited: Option<AwaitedEntry>,
+    );
 
     /// The client has no more requests, and this profile.
     fn rest(&self, profile: &Profile);

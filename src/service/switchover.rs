@@ -115,7 +115,7 @@ pub trait Sides {
 
 /// A switch that has not succeeded.
 #[derive(Debug)]
-pub enum Unfinished<E> {
+pub enum SwitchFailure<E> {
     /// The roles are not exchanged.
     Abandoned {
         /// The failure.
@@ -129,7 +129,7 @@ pub enum Unfinished<E> {
 
 /// One invocation of the tool, with the revision that gives it authority.
 #[derive(Clone, Copy, Debug)]
-pub struct Run {
+pub struct MigrationRun {
     /// `None` if the cluster has no revisions.
     revision: Option<Index>,
 }
@@ -138,9 +138,9 @@ pub struct Run {
 /// earlier run.
 const RENEW_ATTEMPTS: usize = 10;
 
-impl Run {
+impl MigrationRun {
     /// Takes over from all earlier runs. Their commands have no effect from then on.
-    pub fn begin<S: Sides>(sides: &mut S) -> Result<Run, S::Error> {
+    pub fn begin<S: Sides>(sides: &mut S) -> Result<MigrationRun, S::Error> {
         // The connection must be older than the revision.
         sides.reconnect()?;
         let mut known = 0;
@@ -154,7 +154,7 @@ impl Run {
                 ReplicaofReply::Done | ReplicaofReply::Unsupported => None,
             };
             sides.close_other_connections()?;
-            return Ok(Run { revision });
+            return Ok(MigrationRun { revision });
         }
         Err(Conflict::Superseded.into())
     }
@@ -187,7 +187,7 @@ impl Run {
         self,
         sides: &mut S,
         keep: Option<&SourceChange>,
-    ) -> Result<(), Unfinished<S::Error>> {
+    ) -> Result<(), SwitchFailure<S::Error>> {
         let mut is_fence_sent = false;
         let mut fence_and_drain = || {
             self.expect_cluster(sides, &[Role::Replica])?;
@@ -201,9 +201,9 @@ impl Run {
         if let Err(cause) = fence_and_drain() {
             let is_writable =
                 !is_fence_sent || self.change_redis(sides, RedisChange::UndoFence).is_ok();
-            return Err(Unfinished::Abandoned { cause, is_writable });
+            return Err(SwitchFailure::Abandoned { cause, is_writable });
         }
-        self.end_source(sides).map_err(Unfinished::Unknown)
+        self.end_source(sides).map_err(SwitchFailure::Unknown)
     }
 
     /// Makes Redis a replica of the cluster, and records it with `keep`. With `copies_anew`, Redis
@@ -229,7 +229,7 @@ impl Run {
         self,
         sides: &mut S,
         fence: &SourceChange,
-    ) -> Result<(), Unfinished<S::Error>> {
+    ) -> Result<(), SwitchFailure<S::Error>> {
         let (mut former, mut is_fence_sent) = (None, false);
         let mut fence_and_drain = || {
             former = Some(self.expect_cluster(sides, &[Role::Master, Role::Fenced])?);
@@ -249,9 +249,9 @@ impl Run {
             // fence.
             let is_writable =
                 former == Some(Role::Master) && (!is_fence_sent || self.end_source(sides).is_ok());
-            return Err(Unfinished::Abandoned { cause, is_writable });
+            return Err(SwitchFailure::Abandoned { cause, is_writable });
         }
-        self.change_redis(sides, RedisChange::Promote).map_err(Unfinished::Unknown)
+        self.change_redis(sides, RedisChange::Promote).map_err(SwitchFailure::Unknown)
     }
 
     /// Records the kept replica in the log. A cluster without revisions cannot record it.

@@ -58,11 +58,11 @@ pub struct TrackedKeys<L> {
 }
 
 /// The keys that a client must remove from its cache. `None` means all keys.
-pub type Stale = Option<Vec<Key>>;
+pub type InvalidatedKeys = Option<Vec<Key>>;
 
 /// The keys to invalidate after an entry with these changes. `hidden` are the keys of eventual
 /// writes that the entry has overruled.
-pub fn stale_after(changes: &[Change], hidden: &[Key]) -> Stale {
+pub fn stale_after(changes: &[Change], hidden: &[Key]) -> InvalidatedKeys {
     // When a slot moves away, this node hears of no later change of its keys. So invalidate
     // everything.
     let ends_all = |change: &Change| change.event.clears() || change.event == Event::SlotsOut;
@@ -323,7 +323,7 @@ impl<L: Clone> TrackedKeys<L> {
         &mut self,
         keys: &[Key],
         source: ChangeSource,
-        mut tell: impl FnMut(Stale, Vec<L>),
+        mut tell: impl FnMut(InvalidatedKeys, Vec<L>),
     ) {
         // As in Redis, a key is tracked by its name in all databases.
         let keys: Vec<Key> = keys.iter().cloned().map(Database::client_key).collect();
@@ -341,7 +341,7 @@ impl<L: Clone> TrackedKeys<L> {
         &mut self,
         key: &Key,
         change: Option<ChangeSource>,
-        tell: &mut impl FnMut(Stale, Vec<L>),
+        tell: &mut impl FnMut(InvalidatedKeys, Vec<L>),
     ) {
         // The name of a changed key may keep its whole record alive, so continue with the table's
         // own copy.
@@ -379,7 +379,7 @@ impl<L: Clone> TrackedKeys<L> {
         &mut self,
         keys: &[Key],
         source: ChangeSource,
-        mut tell: impl FnMut(Stale, Vec<L>),
+        mut tell: impl FnMut(InvalidatedKeys, Vec<L>),
     ) {
         let mut changed: BTreeMap<Arc<[u8]>, Vec<Key>> = BTreeMap::new();
         for key in keys {
@@ -414,7 +414,7 @@ impl<L: Clone> TrackedKeys<L> {
     }
 
     /// Reports that all keys may have changed.
-    pub fn all_changed(&mut self, mut tell: impl FnMut(Stale, Vec<L>)) {
+    pub fn all_changed(&mut self, mut tell: impl FnMut(InvalidatedKeys, Vec<L>)) {
         self.forget_all();
         let mut receivers = Vec::new();
         self.clients.values().for_each(|client| client.add_receivers(&mut receivers, &|_| true));
@@ -430,7 +430,7 @@ impl<L: Clone> TrackedKeys<L> {
         id: u64,
         run: u64,
         own: &[ChangeSource],
-        mut tell: impl FnMut(Stale, Vec<L>),
+        mut tell: impl FnMut(InvalidatedKeys, Vec<L>),
     ) {
         let Some(client) = self.clients.get_mut(&id) else { return };
         let is_later = |change: &ChangeSource| match (change, own.last()) {
@@ -461,7 +461,11 @@ impl<L: Clone> TrackedKeys<L> {
     }
 
     /// Removes keys until the table is within its limits. Their clients are told to drop them.
-    pub fn evict_excess(&mut self, limits: TrackingLimits, mut tell: impl FnMut(Stale, Vec<L>)) {
+    pub fn evict_excess(
+        &mut self,
+        limits: TrackingLimits,
+        mut tell: impl FnMut(InvalidatedKeys, Vec<L>),
+    ) {
         while self.keys.len() > limits.keys_max || self.bytes() > limits.bytes_max {
             // Continue after the last evicted key, so that all keys take turns.
             let after = self.evicted.take().map_or(Bound::Unbounded, Bound::Excluded);

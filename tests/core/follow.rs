@@ -8,10 +8,10 @@ use bytes::Bytes;
 use nodesync::clock::Now;
 use nodesync::codec::ByteForm;
 use nodesync::commands::{ChangeCatalog, Command, DeleteExpired, Evict, FollowStep, FtCreate, Get};
-use nodesync::protocol::{Reply, SearchQuery, ServerInfo, Translator};
+use nodesync::protocol::{ReplicationTranslator, Reply, SearchQuery, ServerInfo};
 use nodesync::psync::{Position, Resync};
 use nodesync::rdb::{Content, Decoder, Item, Key};
-use nodesync::service::{Answer, Follower, Need, SearchEnd, SearchJob, Share};
+use nodesync::service::{Answer, Follower, FollowerAction, SearchEnd, SearchJob, Share};
 use nodesync::store::{Applied, Snapshot, Writer};
 use nodesync::testing::search::run_at_once;
 use nodesync::types::groups::SlotSet;
@@ -77,10 +77,12 @@ impl Log {
     }
 
     /// Applies the proposals of a follower, and returns its first other need.
-    fn serve(&mut self, follower: &mut Follower) -> Need {
+    fn serve(&mut self, follower: &mut Follower) -> FollowerAction {
         loop {
             match follower.next(&self.writer.store(), self.stamp.time) {
-                Need::Propose(it) => follower.answered(&Answer::Outcomes(vec![self.apply(it)], 0)),
+                FollowerAction::Propose(it) => {
+                    follower.answered(&Answer::Outcomes(vec![self.apply(it)], 0))
+                }
                 need => return need,
             }
         }
@@ -89,12 +91,12 @@ impl Log {
     /// A follower that has got the key `copied` as the first of a full copy.
     fn copying(&mut self) -> Follower {
         let mut follower = follower();
-        assert!(matches!(self.serve(&mut follower), Need::Connect { .. }));
+        assert!(matches!(self.serve(&mut follower), FollowerAction::Connect { .. }));
         follower.connected(Resync::Full(position(100)));
         let (database, value) = (Database::ZERO, Content::String("1".into()));
         let key = Key { database, name: "copied".into(), expiry: None, value, has_more: false };
         follower.take_item(Some(Item::Key(key)), START);
-        assert_eq!(self.serve(&mut follower), Need::Item);
+        assert_eq!(self.serve(&mut follower), FollowerAction::Item);
         follower
     }
 
@@ -102,12 +104,15 @@ impl Log {
     fn streaming(&mut self) -> Follower {
         let mut follower = self.copying();
         follower.take_item(None, START);
-        assert_eq!(self.serve(&mut follower), Need::Bytes { applied: 100, may_wait: true });
+        assert_eq!(
+            self.serve(&mut follower),
+            FollowerAction::Bytes { applied: 100, may_wait: true }
+        );
         follower
     }
 
     /// Gives commands to a follower, and applies them.
-    fn stream(&mut self, follower: &mut Follower, lines: &[&str]) -> Need {
+    fn stream(&mut self, follower: &mut Follower, lines: &[&str]) -> FollowerAction {
         follower.take_bytes(&resp(lines));
         self.serve(follower);
         follower.take_bytes(&[]);
@@ -119,7 +124,7 @@ impl Log {
 fn follower() -> Follower {
     let mut server_info = ServerInfo::new(NodeId(1), "test");
     server_info.limits.batch_commands_max = 1;
-    Follower::new(Translator::new(server_info.into(), Level::NEWEST))
+    Follower::new(ReplicationTranslator::new(server_info.into(), Level::NEWEST))
 }
 
 fn position(offset: u64) -> Position {
@@ -142,16 +147,16 @@ fn the_batch_of_a_deposed_leader_neither_repeats_nor_skips() {
     let mut former = log.streaming();
     log.stream(&mut former, &["SELECT 2"]);
     former.take_bytes(&resp(&["INCR n"]));
-    let Need::Propose(late) = former.next(&log.writer.store(), START) else { panic!() };
+    let FollowerAction::Propose(late) = former.next(&log.writer.store(), START) else { panic!() };
 
     let (mut next, offset) = (follower(), 100 + resp(&["SELECT 2"]).len() as u64);
-    assert_eq!(log.serve(&mut next), Need::Connect { from: Some(position(offset)) });
+    assert_eq!(log.serve(&mut next), FollowerAction::Connect { from: Some(position(offset)) });
     // It would fit the offset that PSYNC is about to ask for.
     assert_eq!(log.apply(late.clone()), Outcome::Nil);
     next.connected(Resync::Partial(Position { id: "b".repeat(40), offset }));
     log.serve(&mut next);
     next.take_bytes(&resp(&["INCR n"]));
-    let Need::Propose(own) = next.next(&log.writer.store(), START) else { panic!() };
+    let FollowerAction::Propose(own) = next.next(&log.writer.store(), START) else { panic!() };
     let outcomes = [own.clone(), own, late].map(|batch| log.apply(batch));
     assert_eq!(outcomes, [Outcome::Done, Outcome::Nil, Outcome::Nil]);
     assert_eq!(log.get(2, "n"), text("1"));
@@ -256,7 +261,7 @@ fn a_command_that_cannot_be_done_stops_the_link_before_its_transaction() {
         let mut log = Log::following();
         let mut follower = log.streaming();
         let lines = ["SET before 1", "MULTI", "SET within 1", line, "EXEC", "SET after 1"];
-        assert_eq!(log.stream(&mut follower, &lines), Need::End);
+        assert_eq!(log.stream(&mut follower, &lines), FollowerAction::End);
         assert!(log.source().status.reason().unwrap().contains(reason), "{:?}", log.source());
         let held = ["before", "within", "after"].map(|key| log.get(0, key));
         assert_eq!(held, [text("1"), Outcome::Nil, Outcome::Nil]);
@@ -269,11 +274,11 @@ fn a_command_that_cannot_be_done_stops_the_link_before_its_transaction() {
 fn a_write_that_fails_in_the_store_stops_the_link_until_another_full_copy() {
     let mut log = Log::following();
     let mut first = log.streaming();
-    assert_eq!(log.stream(&mut first, &["LPUSH copied x"]), Need::End);
+    assert_eq!(log.stream(&mut first, &["LPUSH copied x"]), FollowerAction::End);
     let reason = log.source().status.reason().unwrap();
     assert!(reason.contains("'copied' in database 0") && reason.contains("WRONGTYPE"), "{reason}");
     assert_eq!(log.start(), Outcome::Done);
-    assert_eq!(log.serve(&mut follower()), Need::Connect { from: None });
+    assert_eq!(log.serve(&mut follower()), FollowerAction::Connect { from: None });
 }
 
 #[test]
@@ -283,7 +288,7 @@ fn at_the_memory_limit_the_link_waits_and_says_so() {
     log.stamp.memory = MemoryLimit::new(1, 1);
     follower.take_bytes(&resp(&["INCR n"]));
     for _ in 0..3 {
-        assert!(matches!(log.serve(&mut follower), Need::Pause(_)));
+        assert!(matches!(log.serve(&mut follower), FollowerAction::Pause(_)));
     }
     assert!(log.source().status.reason().unwrap().contains("memory"));
     log.stamp.memory = MemoryLimit::NONE;
@@ -317,8 +322,11 @@ fn a_series_of_the_copy_arrives_in_parts_and_its_rules_go_on() {
 fn a_refused_sample_among_others_stops_the_link() {
     let mut log = Log::following();
     let mut follower = log.streaming();
-    assert_ne!(log.stream(&mut follower, &["TS.CREATE a", "TS.MADD a 4 1 a 5 1"]), Need::End);
-    assert_eq!(log.stream(&mut follower, &["TS.MADD a 6 1 a 5 2"]), Need::End);
+    assert_ne!(
+        log.stream(&mut follower, &["TS.CREATE a", "TS.MADD a 4 1 a 5 1"]),
+        FollowerAction::End
+    );
+    assert_eq!(log.stream(&mut follower, &["TS.MADD a 6 1 a 5 2"]), FollowerAction::End);
     let reason = log.source().status.reason().unwrap();
     assert!(reason.contains("'a' in database 0") && reason.contains("BLOCK"), "{reason}");
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use nodesync::protocol::{Access, Awaited, Limits, Parameters, ServerInfo};
+use nodesync::protocol::{AccessControl, AwaitedFounders, Limits, Parameters, ServerInfo};
 use nodesync::service::Connection;
 use nodesync::types::{Consistency, Endpoints, NodeId};
 
@@ -20,8 +20,8 @@ fn table() -> BTreeSet<String> {
         limits: Limits::default(),
         consistency: Consistency::Strong,
         config: Parameters::new(Vec::new()),
-        awaited: Awaited::default(),
-        access: Access::default(),
+        awaited: AwaitedFounders::default(),
+        access: AccessControl::default(),
         endpoints: Endpoints::default(),
         sentinel: Default::default(),
         purge_request: Default::default(),

@@ -26,16 +26,17 @@ use nodesync::commands::{
     When,
 };
 use nodesync::protocol::{
-    Access, Answered, Awaited, BlockingPop, Job, JobEnd, Limits, Listening, Migration, NodeRequest,
-    Parameters, Password, Profile, Push, Reply, RunKeys, ServerInfo, Step, Unblocked,
+    AccessControl, AwaitedFounders, BlockingPop, CommandStats, Job, JobEnd, JobStep, Limits,
+    MigrateRequest, NodeRequest, Parameters, Password, Profile, Push, Reply, RunKeys, ServerInfo,
+    SubscriptionChange, UnblockMode,
 };
 use nodesync::replica::{Recovered, Replica, Settings, Status};
 use nodesync::rng::Rng;
 use nodesync::service::{
     Administration, Answer, AwaitedEntry, BlockedId, BlockingPops, ChangeSource, CommandClassifier,
-    Compacted, Connection, KeyTracking, Monitoring, Next, NodeCommands, NodeState, Page, PopState,
-    Prefetching, RedisReplicas, Request, RunKind, SearchEnd, SearchJob, Signal, StoreReads,
-    Throttling, WakeUps, WorkPermit,
+    Compacted, Connection, FeedPage, KeyTracking, Monitoring, Next, NodeCommands, NodeState,
+    PopState, Prefetching, RedisReplicas, Request, RunKind, SearchEnd, SearchJob, Signal,
+    StoreReads, Throttling, WakeUps, WorkPermit,
 };
 use nodesync::store::{Store, Writer};
 use nodesync::types::{
@@ -71,8 +72,8 @@ fn settings() -> [Setting; 6] {
         limits,
         consistency,
         config: Parameters::new(vec![("appendonly", "yes".to_owned())]),
-        awaited: Awaited::default(),
-        access: Access::default(),
+        awaited: AwaitedFounders::default(),
+        access: AccessControl::default(),
         endpoints: Endpoints::default(),
         sentinel: Default::default(),
         purge_request: Default::default(),
@@ -175,11 +176,11 @@ impl StoreReads for FakeNode<'_> {
         (Vec::new(), Version::default())
     }
 
-    fn changes(&self, _: Option<Index>, _: usize) -> Option<Result<Page, Compacted>> {
+    fn changes(&self, _: Option<Index>, _: usize) -> Option<Result<FeedPage, Compacted>> {
         None
     }
 
-    fn replica_changes(&self, _: Option<Index>, _: usize) -> Option<Result<Page, Compacted>> {
+    fn replica_changes(&self, _: Option<Index>, _: usize) -> Option<Result<FeedPage, Compacted>> {
         None
     }
 }
@@ -194,7 +195,7 @@ impl NodeCommands for FakeNode<'_> {
         answer(question)
     }
 
-    fn listen(&self, _: &Listening, _: &mut dyn FnMut(&Push)) {}
+    fn listen(&self, _: &SubscriptionChange, _: &mut dyn FnMut(&Push)) {}
 
     fn submit(&self, job: Job) {
         self.job.replace(Some(job));
@@ -208,7 +209,7 @@ impl NodeCommands for FakeNode<'_> {
         let (mut replies, mut outcomes) = (Vec::new(), Vec::new());
         for step in &job.steps {
             match step {
-                Step::Logged(bytes) => {
+                JobStep::Logged(bytes) => {
                     outcomes.extend(Command::decode_all(bytes).map(|it| outcome(&it.unwrap())))
                 }
                 _ => replies.push(Reply::Null),
@@ -258,7 +259,7 @@ impl WakeUps for FakeNode<'_> {
 
     fn end_wait(&self) {}
 
-    fn unblocked(&self) -> Option<Unblocked> {
+    fn unblocked(&self) -> Option<UnblockMode> {
         None
     }
 }
@@ -286,7 +287,7 @@ impl Administration for FakeNode<'_> {
         Some(Reply::error("ERR the members of this node do not change"))
     }
 
-    fn migrate(&self, _: &Arc<Migration>) -> Option<Reply> {
+    fn migrate(&self, _: &Arc<MigrateRequest>) -> Option<Reply> {
         Some(Reply::Simple("NOKEY"))
     }
 
@@ -322,7 +323,7 @@ impl Monitoring for FakeNode<'_> {
 
     fn count(&self, _: RunKind) {}
 
-    fn count_answered(&self, _: &Profile, _: &Answered, _: Option<AwaitedEntry>) {}
+    fn count_answered(&self, _: &Profile, _: &CommandStats, _: Option<AwaitedEntry>) {}
 
     fn rest(&self, _: &Profile) {}
 

@@ -10,15 +10,15 @@ use nodesync::allocations;
 use nodesync::clock::Now;
 use nodesync::commands::{Command, Cost, Del, Estimate, Event, Set, When};
 use nodesync::protocol::{
-    Access, Answered, Awaited, BlockingPop, Condition, Job, JobEnd, Limits, Listening, Migration,
-    NodeRequest, Parameters, Password, Profile, Protocol, Push, Reply, RunKeys, ServerInfo, Shard,
-    ShardNode, Topology, Tracking, Unblocked,
+    AccessControl, AwaitedFounders, BlockingPop, CommandStats, Job, JobEnd, Limits, MigrateRequest,
+    NodeHealth, NodeRequest, Parameters, Password, Profile, Protocol, Push, Reply, RunKeys,
+    ServerInfo, Shard, ShardNode, SubscriptionChange, Topology, Tracking, UnblockMode,
 };
 use nodesync::replica::{Recovered, Replica, Settings, Status};
 use nodesync::rng::Rng;
 use nodesync::service::{
     Administration, Answer, AwaitedEntry, BlockedId, BlockingPops, ChangeSource, CommandClassifier,
-    Compacted, Connection, Feed, KeyTracking, Monitoring, Next, NodeCommands, NodeState, Page,
+    Compacted, Connection, Feed, FeedPage, KeyTracking, Monitoring, Next, NodeCommands, NodeState,
     PopState, Prefetching, RedisReplicas, Request, RunKind, SearchEnd, SearchJob, Signal,
     StoreReads, Throttling, WakeUps, WorkPermit,
 };
@@ -123,7 +123,7 @@ pub enum Action {
     Run(Route, Vec<Vec<u8>>),
     Stamp(Vec<Write>),
     Ask(NodeRequest),
-    Listen(Listening),
+    Listen(SubscriptionChange),
     TrackReads(Vec<Key>),
     TrackWrites(Vec<Key>),
     EndTrackedWrites(Vec<ChangeSource>),
@@ -190,7 +190,7 @@ impl FakeNode {
             zone: None,
             should_lead: true,
         };
-        let conditions = [Condition::Online, Condition::Fail, Condition::Online];
+        let conditions = [NodeHealth::Online, NodeHealth::Fail, NodeHealth::Online];
         let shards = vec![Shard {
             group: GroupId::FIRST,
             slots: SlotSet::of(SlotRange::ALL),
@@ -364,7 +364,7 @@ impl StoreReads for FakeNode {
     }
 
     /// The latest change is that of the entry 12, and those up to 10 are no longer kept.
-    fn changes(&self, since: Option<Index>, _: usize) -> Option<Result<Page, Compacted>> {
+    fn changes(&self, since: Option<Index>, _: usize) -> Option<Result<FeedPage, Compacted>> {
         let mut feed = Feed::new(1 << 10, 10);
         let (key, value) = (Value::from(*b"k"), Some(Value::from(*b"a value")));
         let deadline = Some(UnixTime(1_700_000_000_000));
@@ -376,7 +376,7 @@ impl StoreReads for FakeNode {
         &self,
         since: Option<Index>,
         count: usize,
-    ) -> Option<Result<Page, Compacted>> {
+    ) -> Option<Result<FeedPage, Compacted>> {
         self.changes(since, count)
     }
 }
@@ -392,7 +392,7 @@ impl NodeCommands for FakeNode {
         self.reply(question)
     }
 
-    fn listen(&self, listening: &Listening, _: &mut dyn FnMut(&Push)) {
+    fn listen(&self, listening: &SubscriptionChange, _: &mut dyn FnMut(&Push)) {
         self.note_local_read();
         self.note(Action::Listen(listening.clone()));
     }
@@ -454,7 +454,7 @@ impl WakeUps for FakeNode {
 
     fn end_wait(&self) {}
 
-    fn unblocked(&self) -> Option<Unblocked> {
+    fn unblocked(&self) -> Option<UnblockMode> {
         None
     }
 }
@@ -482,7 +482,7 @@ impl Administration for FakeNode {
         Some(Reply::error("ERR the members of this node do not change"))
     }
 
-    fn migrate(&self, _: &Arc<Migration>) -> Option<Reply> {
+    fn migrate(&self, _: &Arc<MigrateRequest>) -> Option<Reply> {
         Some(Reply::Simple("NOKEY"))
     }
 
@@ -531,7 +531,7 @@ impl Monitoring for FakeNode {
         self.note_local_read();
     }
 
-    fn count_answered(&self, _: &Profile, _: &Answered, _: Option<AwaitedEntry>) {}
+    fn count_answered(&self, _: &Profile, _: &CommandStats, _: Option<AwaitedEntry>) {}
 
     fn rest(&self, _: &Profile) {}
 
@@ -578,8 +578,8 @@ impl Driven {
             limits,
             consistency,
             config: Parameters::new(config.map(|(name, value)| (name, value.to_owned())).to_vec()),
-            awaited: Awaited::default(),
-            access: Access::new(
+            awaited: AwaitedFounders::default(),
+            access: AccessControl::new(
                 node.store.borrow().writer.store().users().clone(),
                 node.store.borrow().writer.store().metadata().shared_catalog(),
             ),
@@ -735,8 +735,8 @@ impl FakeNode {
                 Reply::OK
             }
             NodeRequest::TrackAhead(_) | NodeRequest::EndFormerTracking => Reply::OK,
-            NodeRequest::TrackingInfo { is_called } => {
-                Tracking::describe(self.tracking.borrow().as_ref(), *is_called, false)
+            NodeRequest::TrackingInfo { has_caching_call } => {
+                Tracking::describe(self.tracking.borrow().as_ref(), *has_caching_call, false)
             }
             NodeRequest::Backup | NodeRequest::BackupCluster | NodeRequest::BackupRead => {
                 Reply::Null

@@ -29,8 +29,8 @@ use std::fmt::Display;
 
 use nodesync::commands::{Command, Exec, Scripted};
 use nodesync::protocol::{
-    Choice, ClientFilter, ClientKind, ClientTest, Listening, MoveNotice, NodeRequest, Profile,
-    Protocol, Tracking, Unblocked,
+    ClientCondition, ClientFilter, ClientKind, MoveNotice, NodeRequest, Profile, Protocol,
+    SubscriptionChange, Tracking, TrackingMode, UnblockMode,
 };
 use nodesync::service::ChangeSource;
 use nodesync::types::{Database, Key, Level, TopicKind, Write};
@@ -162,7 +162,7 @@ fn stamped(write: &Write) -> String {
     format!("set {} {}{expiry}", key(write.key()), word(value))
 }
 
-fn listening(change: &Listening) -> String {
+fn listening(change: &SubscriptionChange) -> String {
     let topics =
         change.topics.iter().map(|(kind, name)| format!("{} {}", topic(*kind), word(name)));
     let all = topics.chain(change.ends_tracking.then(|| "tracked keys".into()));
@@ -233,15 +233,15 @@ fn question(question: &NodeRequest) -> String {
             format!("CLIENT PAUSE {timeout_ms} {}", if *only_writes { "WRITE" } else { "ALL" })
         }
         NodeRequest::Unpause => "CLIENT UNPAUSE".into(),
-        NodeRequest::Unblock(id, Unblocked::AsTimedOut) => format!("CLIENT UNBLOCK {id} TIMEOUT"),
-        NodeRequest::Unblock(id, Unblocked::WithError) => format!("CLIENT UNBLOCK {id} ERROR"),
+        NodeRequest::Unblock(id, UnblockMode::AsTimedOut) => format!("CLIENT UNBLOCK {id} TIMEOUT"),
+        NodeRequest::Unblock(id, UnblockMode::WithError) => format!("CLIENT UNBLOCK {id} ERROR"),
         NodeRequest::Track(None) => "CLIENT TRACKING OFF".into(),
         NodeRequest::EndFormerTracking => "end of the former tracking".into(),
         NodeRequest::Track(Some(options)) | NodeRequest::TrackAhead(options) => {
             format!("CLIENT TRACKING ON{}", tracking(options))
         }
-        NodeRequest::TrackingInfo { is_called } => {
-            format!("CLIENT TRACKINGINFO{}", flag("(after CLIENT CACHING)", *is_called))
+        NodeRequest::TrackingInfo { has_caching_call } => {
+            format!("CLIENT TRACKINGINFO{}", flag("(after CLIENT CACHING)", *has_caching_call))
         }
         other => panic!("give this question its words in transcript.rs: {other:?}"),
     }
@@ -257,15 +257,15 @@ fn client_kind(kind: ClientKind) -> &'static str {
 }
 
 fn filters(filter: &ClientFilter) -> String {
-    let words = |(test, holds): &(ClientTest, bool)| {
+    let words = |(test, holds): &(ClientCondition, bool)| {
         let text = match test {
-            ClientTest::Id(ids) => format!("ID {}", joined(ids, " ")),
-            ClientTest::Kind(kind) => format!("TYPE {}", client_kind(*kind)),
-            ClientTest::Field(name, value) => format!("{} {value}", name.to_uppercase()),
-            ClientTest::Age(seconds) => format!("MAXAGE {seconds}"),
-            ClientTest::Idle(seconds) => format!("IDLE {seconds}"),
-            ClientTest::Flags(flags) => format!("FLAGS {flags}"),
-            ClientTest::Capa(letters) => format!("CAPA {letters}"),
+            ClientCondition::Id(ids) => format!("ID {}", joined(ids, " ")),
+            ClientCondition::Kind(kind) => format!("TYPE {}", client_kind(*kind)),
+            ClientCondition::Field(name, value) => format!("{} {value}", name.to_uppercase()),
+            ClientCondition::Age(seconds) => format!("MAXAGE {seconds}"),
+            ClientCondition::Idle(seconds) => format!("IDLE {seconds}"),
+            ClientCondition::Flags(flags) => format!("FLAGS {flags}"),
+            ClientCondition::Capa(letters) => format!("CAPA {letters}"),
         };
         format!(" {}{text}", if *holds { "" } else { "NOT-" })
     };
@@ -279,8 +279,8 @@ fn tracking(options: &Tracking) -> String {
         option("REDIRECT", options.redirect),
         flag("BCAST", options.prefixes.is_some()),
         prefixes.map(|prefix| option("PREFIX", Some(word(prefix)))).collect(),
-        flag("OPTIN", options.choice == Choice::OptIn),
-        flag("OPTOUT", options.choice == Choice::OptOut),
+        flag("OPTIN", options.choice == TrackingMode::OptIn),
+        flag("OPTOUT", options.choice == TrackingMode::OptOut),
         flag("NOLOOP", options.no_loop),
     ]
     .concat()

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use nodesync_base::types::Level;
 use nodesync_client::host_of;
 use nodesync_commands::SourceChange;
-use nodesync_service::switchover::{Conflict, Role, Run, Sides, Unfinished};
+use nodesync_service::switchover::{Conflict, MigrationRun, Role, Sides, SwitchFailure};
 
 use super::back::{Route, WayBack};
 use super::comparison::LiveComparison;
@@ -162,8 +162,8 @@ impl<'a> Migration<'a> {
     }
 
     /// Takes over from all earlier runs.
-    fn begin(&mut self) -> Result<Run, Failure> {
-        let run = Run::begin(self)?;
+    fn begin(&mut self) -> Result<MigrationRun, Failure> {
+        let run = MigrationRun::begin(self)?;
         if !run.has_revision() && (self.args.switch || self.args.switch_back) {
             eprintln!(
                 "warning: below feature level {}, the cluster cannot refuse a late command. If \
@@ -325,12 +325,12 @@ impl<'a> Migration<'a> {
     }
 
     /// Makes the source refuse writes, and the cluster accept them.
-    fn switch(&mut self, run: Run) -> Result<(), Failure> {
+    fn switch(&mut self, run: MigrationRun) -> Result<(), Failure> {
         wait::catch_signals()?;
         let keep = if self.args.keep_replica { Some(self.way_back()?.keep()) } else { None };
         match run.switch(self, keep.as_ref()) {
             Ok(()) => {}
-            Err(Unfinished::Abandoned { cause, is_writable }) => {
+            Err(SwitchFailure::Abandoned { cause, is_writable }) => {
                 self.fence.iter().for_each(|fence| eprintln!("{}", fence.describe(is_writable)));
                 self.undo_replica_fences(run);
                 // The later run has closed this run's connection, which is all that `cause` says.
@@ -338,7 +338,7 @@ impl<'a> Migration<'a> {
                 let cause = if is_superseded { Conflict::Superseded.into() } else { cause };
                 return Err(not_switched(cause));
             }
-            Err(Unfinished::Unknown(Failure { text, .. })) => {
+            Err(SwitchFailure::Unknown(Failure { text, .. })) => {
                 let next =
                     "The cluster may have switched, so all fences stay: repeat this command.";
                 return Err(Failure::new(INCONCLUSIVE, format!("{text}\n{next}")));
@@ -354,7 +354,7 @@ impl<'a> Migration<'a> {
         })
     }
 
-    fn undo_replica_fences(&mut self, run: Run) {
+    fn undo_replica_fences(&mut self, run: MigrationRun) {
         // A later run may rely on them.
         let may_undo = self.replica_fences.is_empty() || !run.is_superseded(self);
         for fence in &self.replica_fences {
@@ -365,7 +365,7 @@ impl<'a> Migration<'a> {
 
     /// Makes Redis a replica of the cluster, and waits until it has caught up.
     fn keep_replica(&mut self, copies_anew: bool) -> Result<(), Failure> {
-        let (run, timeout) = (Run::begin(self)?, self.timeout);
+        let (run, timeout) = (MigrationRun::begin(self)?, self.timeout);
         self.way_back()?.route.members.start_feeds()?;
         let keep = self.way_back()?.keep();
         run.keep_replica(self, &keep, copies_anew)?;
@@ -405,7 +405,7 @@ impl<'a> Migration<'a> {
         wait::catch_signals()?;
         let fence = SourceChange::Fence { host: host_of(address).into(), port: port_of(address) };
         if let Err(end) = run.switch_back(self, &fence) {
-            if matches!(end, Unfinished::Abandoned { .. }) {
+            if matches!(end, SwitchFailure::Abandoned { .. }) {
                 self.warn_of_second_master();
             }
             return Err(unfinished_way_back(end, role, address));
@@ -467,22 +467,22 @@ fn if_fenced(redis: &str) -> String {
 }
 
 /// Reports a failed switch back of a cluster that had the role `former`.
-fn unfinished_way_back(end: Unfinished<Failure>, former: Role, redis: &str) -> Failure {
+fn unfinished_way_back(end: SwitchFailure<Failure>, former: Role, redis: &str) -> Failure {
     match end {
-        Unfinished::Abandoned { cause, is_writable: true } => {
+        SwitchFailure::Abandoned { cause, is_writable: true } => {
             eprintln!("the cluster is not fenced");
             not_switched(cause)
         }
-        Unfinished::Abandoned { mut cause, .. } if former == Role::Fenced => {
+        SwitchFailure::Abandoned { mut cause, .. } if former == Role::Fenced => {
             eprintln!("the cluster stays fenced until `REPLICAOF NO ONE`");
             cause.text += &format!("\n{}", if_fenced(redis));
             not_switched(cause)
         }
-        Unfinished::Abandoned { cause, .. } => {
+        SwitchFailure::Abandoned { cause, .. } => {
             eprintln!("the cluster may be fenced: repeat this command");
             not_switched(cause)
         }
-        Unfinished::Unknown(Failure { text, .. }) => {
+        SwitchFailure::Unknown(Failure { text, .. }) => {
             let next = "Redis may be a master, so the cluster stays fenced: repeat this command.";
             Failure::new(INCONCLUSIVE, format!("{text}\n{next}"))
         }

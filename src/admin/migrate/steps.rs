@@ -1,4 +1,5 @@
-//! The steps of a run at the real servers. [`Run`](nodesync_service::switchover::Run) orders them.
+//! The steps of a run at the real servers.
+//! [`MigrationRun`](nodesync_service::switchover::MigrationRun) orders them.
 
 use std::time::{Duration, Instant};
 

@@ -33,7 +33,7 @@ const WRITING_PAUSE: Duration = Duration::from_millis(20);
 /// The receiver of a backup's file. No method blocks.
 pub trait BackupReader: fmt::Debug + Send + Sync {
     /// Takes the next delivery.
-    fn put(&self, delivery: Delivery);
+    fn put(&self, delivery: BackupDelivery);
 
     /// True if the reader can take another piece now. When that changes, the reader must wake
     /// [`Groups`](crate::Groups).
@@ -45,7 +45,7 @@ pub trait BackupReader: fmt::Debug + Send + Sync {
 
 /// What a [`BackupReader`] gets.
 #[derive(Debug)]
-pub enum Delivery {
+pub enum BackupDelivery {
     /// The file has this many bytes. Its pieces follow.
     Ready(u64),
     /// The next bytes of the file.
@@ -119,7 +119,7 @@ struct HoldingMember {
 enum AttemptEnd {
     /// Another attempt may succeed.
     Transient(String),
-    Final(Delivery),
+    Final(BackupDelivery),
 }
 
 impl BackupCoordinator {
@@ -212,9 +212,9 @@ impl Backup {
         self.attempts += 1;
         let last = match trouble {
             AttemptEnd::Final(delivery) => delivery,
-            AttemptEnd::Transient(reason) if has_sent => Delivery::Failed(reason),
+            AttemptEnd::Transient(reason) if has_sent => BackupDelivery::Failed(reason),
             AttemptEnd::Transient(reason) if self.attempts >= ATTEMPTS_MAX => {
-                Delivery::Failed(format!("{reason}, in the last of {ATTEMPTS_MAX} attempts"))
+                BackupDelivery::Failed(format!("{reason}, in the last of {ATTEMPTS_MAX} attempts"))
             }
             AttemptEnd::Transient(_) => {
                 *last_number += 1;
@@ -253,7 +253,9 @@ impl Backup {
         };
         self.end_attempt(cx);
         Some(BackupReply::NoCut(match trouble {
-            AttemptEnd::Transient(reason) | AttemptEnd::Final(Delivery::Failed(reason)) => reason,
+            AttemptEnd::Transient(reason) | AttemptEnd::Final(BackupDelivery::Failed(reason)) => {
+                reason
+            }
             AttemptEnd::Final(_) => "the leader cannot hold all groups".into(),
         }))
     }
@@ -297,7 +299,7 @@ impl Backup {
                 // No client should wait for a group that has left, or was replaced.
                 if cx.hints.layout().is_some_and(|layout| layout.ownership != Ownership::Valid) {
                     let reason = "this node's group serves no slots: see `nodesync status`";
-                    return Err(AttemptEnd::Final(Delivery::Failed(reason.into())));
+                    return Err(AttemptEnd::Final(BackupDelivery::Failed(reason.into())));
                 }
                 // If a group's level is only unknown, go on: the probe finds out why.
                 if let Err(trouble @ AttemptEnd::Final(_)) = check_levels(cx) {
@@ -330,8 +332,8 @@ impl Backup {
                 }
                 let head = manifest.head(origin(cx));
                 let snapshots: u64 = manifest.0.iter().map(|entry| entry.len).sum();
-                reader.put(Delivery::Ready(head.len() as u64 + snapshots));
-                reader.put(Delivery::Piece(head.into()));
+                reader.put(BackupDelivery::Ready(head.len() as u64 + snapshots));
+                reader.put(BackupDelivery::Piece(head.into()));
                 let rest = manifest.0.iter().rev().map(|entry| entry.group).collect();
                 self.round = BackupRound::Read { rest, offset: 0, renew_at: now };
                 return self.read(cx, reader);
@@ -349,7 +351,7 @@ impl Backup {
             member.call(cx, self.id, BackupStep::End, None);
             *offset = 0;
         }
-        let Some(group) = rest.last() else { return Err(AttemptEnd::Final(Delivery::End)) };
+        let Some(group) = rest.last() else { return Err(AttemptEnd::Final(BackupDelivery::End)) };
         let now = cx.node.now();
         if *renew_at <= now {
             *renew_at = now + cx.settings.request_timeout / 2;
@@ -409,7 +411,7 @@ impl Backup {
         ended: CallResult,
     ) -> Result<(), AttemptEnd> {
         let transient = |what: &str| AttemptEnd::Transient(format!("group {group} {what}"));
-        let failed = |what: String| AttemptEnd::Final(Delivery::Failed(what));
+        let failed = |what: String| AttemptEnd::Final(BackupDelivery::Failed(what));
         let reply = match (ended, &self.round) {
             (Ok(Body::Backup(reply)), _) => reply,
             (Ok(Body::Refused(reason)), _) => {
@@ -437,7 +439,9 @@ impl Backup {
             }
             (BackupReply::Piece(piece), BackupRound::Read { offset, .. }) if !piece.is_empty() => {
                 *offset += piece.len() as u64;
-                reader.expect("an attempt for a standby reads nothing").put(Delivery::Piece(piece));
+                reader
+                    .expect("an attempt for a standby reads nothing")
+                    .put(BackupDelivery::Piece(piece));
             }
             (BackupReply::Released | BackupReply::Writing, _) => {}
             (BackupReply::Lapsed, _) => {
@@ -502,7 +506,7 @@ fn check_levels(cx: &Context<'_>) -> Result<(), AttemptEnd> {
             .filter_map(|group| level(*group))
             .any(|level| !level.rules().has_cluster_backups)
     {
-        return Err(AttemptEnd::Final(Delivery::OwnGroupOnly));
+        return Err(AttemptEnd::Final(BackupDelivery::OwnGroupOnly));
     }
     match groups.into_iter().find(|group| level(*group).is_none()) {
         Some(group) => {

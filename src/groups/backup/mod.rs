@@ -26,6 +26,6 @@ mod cut;
 mod member;
 
 pub(super) use coordinator::BackupCoordinator;
-pub use coordinator::{BackupReader, Delivery};
+pub use coordinator::{BackupDelivery, BackupReader};
 pub(super) use member::BackupMember;
 pub use member::SnapshotBytes;

@@ -15,9 +15,11 @@ use nodesync_base::types::{Awaited, Key, Rejected, Version};
 use nodesync_base::values::cold;
 use nodesync_commands::Command;
 use nodesync_service::cold_counts::{self, Availabilities, ColdCount};
-use nodesync_service::{Availability, Counts, OfferResponse, WaitQueues, YIELD_MAX, available};
+use nodesync_service::{
+    Availability, ElementCounts, OfferResponse, WaitQueues, YIELD_MAX, available,
+};
 
-use crate::node::{GroupNode, Origin, Way};
+use crate::node::{GroupNode, LinkId, Origin};
 use crate::wire::message::{Body, WATCH_BYTES, WantsChange};
 
 /// The longest time for which a call is held. Its response shows that this member is alive.
@@ -36,7 +38,7 @@ enum WatcherId {
     Own,
     /// A node behind a link. A link delivers calls in order, but may lose some when it ends, so a
     /// new link starts without wants.
-    Link(Way),
+    Link(LinkId),
     /// A program below level 8, whose wants last for one call.
     Once(u64),
 }
@@ -64,7 +66,7 @@ pub(crate) struct Watchers {
 struct Watcher {
     keys: BTreeMap<Key, Vec<WantPosition>>,
     /// The reports that are not sent yet. Empty counts mean that this group does not serve the key.
-    reports: VecDeque<(Key, Counts)>,
+    reports: VecDeque<(Key, ElementCounts)>,
     held: Option<Origin>,
     /// When the held call gets its response. Without a held call: when the watcher is dropped.
     until: Now,
@@ -91,7 +93,7 @@ impl Watchers {
     ) -> Option<(Origin, Body)> {
         let caller = match origin {
             Origin::Own(_) => WatcherId::Own,
-            Origin::Link(way, _) => WatcherId::Link(way),
+            Origin::Link(link_id, _) => WatcherId::Link(link_id),
         };
         // A member without a leader may miss elements.
         if !node.is_leader() && node.facts().leader.is_none() {
@@ -214,7 +216,7 @@ impl Watchers {
         let Some(entries) = self.count_entries(node, key) else { return };
         let (entries, node): (BTreeMap<_, _>, _) = (entries.into_iter().collect(), &*node);
         let Some(queue) = self.queues.by_key().get(key) else { return };
-        let mut reports = BTreeMap::<WatcherId, Counts>::new();
+        let mut reports = BTreeMap::<WatcherId, ElementCounts>::new();
         let version = node.store().version(key);
         let was_reserved =
             self.reservations.get(key).is_some_and(|reserved| reserved.version == version);
@@ -253,7 +255,7 @@ impl Watchers {
         }
     }
 
-    fn report(&mut self, caller: WatcherId, key: &Key, counts: Counts) {
+    fn report(&mut self, caller: WatcherId, key: &Key, counts: ElementCounts) {
         self.unwatch(caller, key);
         self.watcher(caller).reports.push_back((key.clone(), counts));
         if self.watcher(caller).held.is_some() {

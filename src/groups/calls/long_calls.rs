@@ -8,13 +8,13 @@ use std::task::Waker;
 
 use nodesync_base::types::{Consumer, QueuePlace, REQUEST_COPIES, Reserved, WorkingMemory};
 
-use crate::node::Way;
+use crate::node::LinkId;
 
 /// A long call whose first bytes have arrived.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LongCall {
     /// The link that carries the call.
-    pub way: Way,
+    pub link_id: LinkId,
     /// The caller's number for the call.
     pub number: u64,
     /// The length of the call's whole frame.
@@ -28,26 +28,26 @@ pub struct LongCalls {
     waiting: VecDeque<LongCall>,
     /// The first waiting call's place in the queue for working memory.
     place: QueuePlace,
-    admitted: BTreeMap<(Way, u64), Reserved>,
+    admitted: BTreeMap<(LinkId, u64), Reserved>,
 }
 
 impl LongCalls {
     /// Notes the long call that a link has begun to read.
     pub fn announce(&mut self, call: LongCall) {
-        if !self.admitted.contains_key(&(call.way, call.number)) {
+        if !self.admitted.contains_key(&(call.link_id, call.number)) {
             self.waiting.push_back(call);
         }
     }
 
     /// True while this link must not be read.
-    pub fn holds_up(&self, way: Way) -> bool {
-        self.waiting.iter().any(|call| call.way == way)
+    pub fn holds_up(&self, link_id: LinkId) -> bool {
+        self.waiting.iter().any(|call| call.link_id == link_id)
     }
 
     /// Admits the first waiting call if there is memory for it. Call this again after every other
     /// method, and when `waker` is woken.
     pub fn admit(&mut self, memory: &Arc<WorkingMemory>, waker: &Waker) -> Option<LongCall> {
-        let &LongCall { way, number, len } = self.waiting.front()?;
+        let &LongCall { link_id, number, len } = self.waiting.front()?;
         let bytes = len * REQUEST_COPIES;
         // One call always passes, because the calls that would free the memory may be queued behind
         // it on its link.
@@ -59,22 +59,22 @@ impl LongCalls {
         };
         // The link allocates the frame at once.
         reserved.set_unallocated(bytes - len);
-        self.admitted.insert((way, number), reserved);
+        self.admitted.insert((link_id, number), reserved);
         self.waiting.pop_front()
     }
 
     /// Frees the memory of a call that has its response.
-    pub fn end(&mut self, way: Way, number: u64) {
-        self.admitted.remove(&(way, number));
+    pub fn end(&mut self, link_id: LinkId, number: u64) {
+        self.admitted.remove(&(link_id, number));
     }
 
     /// Forgets the calls of a closed link.
-    pub fn close(&mut self, way: Way) {
-        if self.waiting.front().is_some_and(|call| call.way == way) {
+    pub fn close(&mut self, link_id: LinkId) {
+        if self.waiting.front().is_some_and(|call| call.link_id == link_id) {
             self.place.leave();
         }
-        self.waiting.retain(|call| call.way != way);
-        self.admitted.retain(|(other, _), _| *other != way);
+        self.waiting.retain(|call| call.link_id != link_id);
+        self.admitted.retain(|(other, _), _| *other != link_id);
     }
 }
 
@@ -86,9 +86,9 @@ mod tests {
     fn calls_beyond_the_budget_pass_one_after_the_other() {
         let (mut calls, memory) = (LongCalls::default(), Arc::<WorkingMemory>::default());
         memory.set_max(8 << 20);
-        let call = |way| LongCall { way, number: 7, len: 4 << 20 };
+        let call = |link_id| LongCall { link_id, number: 7, len: 4 << 20 };
         let admit = |calls: &mut LongCalls| calls.admit(&memory, Waker::noop());
-        (1..=3).for_each(|way| calls.announce(call(way)));
+        (1..=3).for_each(|link_id| calls.announce(call(link_id)));
         assert_eq!((admit(&mut calls), admit(&mut calls)), (Some(call(1)), None));
         calls.announce(call(1));
         assert!(!calls.holds_up(1) && calls.holds_up(2));

@@ -14,7 +14,7 @@ use nodesync_base::types::{
 use nodesync_service::Share;
 
 use super::streams::{NoWindow, PullStreams, Window};
-use crate::node::{GroupNode, GroupSettings, Way};
+use crate::node::{GroupNode, GroupSettings, LinkId};
 use crate::wire::message::{Body, Response};
 
 /// The longest response between groups. Its caller holds it twice: as bytes, and decoded.
@@ -27,7 +27,7 @@ const PIECES_MAX: usize = 16;
 
 /// The offered responses, by link and by the caller's number for the call.
 #[derive(Debug, Default)]
-pub(crate) struct Offers(PullStreams<(Way, u64), Offer>);
+pub(crate) struct Offers(PullStreams<(LinkId, u64), Offer>);
 
 #[derive(Debug)]
 struct Offer {
@@ -84,7 +84,7 @@ impl Offers {
         &mut self,
         node: &dyn GroupNode,
         settings: &GroupSettings,
-        call: (Way, u64),
+        call: (LinkId, u64),
         mut response: Response,
         may_wait: bool,
     ) -> Response {
@@ -110,7 +110,7 @@ impl Offers {
         &mut self,
         node: &dyn GroupNode,
         settings: &GroupSettings,
-        call: (Way, u64),
+        call: (LinkId, u64),
         offset: u64,
     ) -> Option<Body> {
         // The caller fetches in order, so renew the leases of its later responses too.
@@ -130,7 +130,7 @@ impl Offers {
     }
 
     /// Drops a response.
-    pub fn remove(&mut self, call: (Way, u64)) {
+    pub fn remove(&mut self, call: (LinkId, u64)) {
         self.0.close(call);
     }
 
@@ -151,7 +151,7 @@ impl Body {
         let (outcomes, results): (&[_], &[_]) = match self {
             Body::Outcomes(outcomes) => (outcomes, &[]),
             Body::Surveyed { outcome, .. } => (std::slice::from_ref(outcome), &[]),
-            Body::Executed(report) => (&[], &report.results),
+            Body::BranchReport(report) => (&[], &report.results),
             _ => (&[], &[]),
         };
         outcomes.iter().chain(results.iter().map(|(outcome, _)| outcome))
@@ -166,7 +166,7 @@ impl Body {
     fn encoded_bytes(&self) -> usize {
         match self {
             Body::Job(bytes) | Body::Searched(Share::Done { partial: bytes, .. }) => bytes.len(),
-            Body::Executed(report) => report.copies.iter().map(|(_, copy)| copy.len()).sum(),
+            Body::BranchReport(report) => report.copies.iter().map(|(_, copy)| copy.len()).sum(),
             _ => 0,
         }
     }
@@ -175,7 +175,7 @@ impl Body {
     fn uncounted_bytes(&self) -> usize {
         match self {
             // The execution has already reserved memory for its outcomes.
-            Body::Executed(_) => self.encoded_bytes(),
+            Body::BranchReport(_) => self.encoded_bytes(),
             _ => self.outcomes().map(Outcome::copied_bytes).sum::<usize>() + self.encoded_bytes(),
         }
     }
@@ -193,7 +193,7 @@ impl Body {
         let outcomes = match self {
             Body::Outcomes(outcomes) => &mut outcomes[..],
             Body::Surveyed { outcome, .. } => std::slice::from_mut(outcome),
-            Body::Executed(_) => {
+            Body::BranchReport(_) => {
                 // A script must not go on as if one of its writes had failed.
                 if self.weight() > bytes_max {
                     *self = Body::Stopped(StopReason::Failed(failure));

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use nodesync_base::types::{Awaited, Key};
-use nodesync_service::{Counts, Wants};
+use nodesync_service::{ElementCounts, Wants};
 
 use crate::wire::message::{Call, WantsChange};
 
@@ -25,7 +25,7 @@ impl Watches {
 
     /// Ends the call with this number, if it is a `Watch`. Reports one element for each want, so
     /// that a pop finds out whether the element exists.
-    pub fn end(&mut self, number: u64) -> Option<(Key, Counts)> {
+    pub fn end(&mut self, number: u64) -> Option<(Key, ElementCounts)> {
         let (key, wants) = self.0.remove(&number)?;
         Some((key, wants.into_iter().map(|(awaited, _)| (awaited, 1)).collect()))
     }

@@ -12,7 +12,7 @@ use bytes::Bytes;
 use nodesync_base::clock::Now;
 use nodesync_base::codec::ByteForm;
 use nodesync_base::types::groups::ForeignId;
-use nodesync_protocol::{ForwardedEnd, Job, Reply, Step};
+use nodesync_protocol::{ForwardedEnd, Job, JobStep, Reply};
 use nodesync_service::Ticket;
 use xxhash_rust::xxh3::xxh3_128;
 
@@ -44,7 +44,7 @@ impl LibraryRepeats {
     pub fn begin(&mut self, ticket: Ticket, id: Option<ForeignId>, job: &Job) {
         match (&job.steps[..], id) {
             _ if !job.forwarded_changes_libraries() => {}
-            ([Step::Library(step)], Some(id)) if !job.is_transaction => {
+            ([JobStep::Library(step)], Some(id)) if !job.is_transaction => {
                 self.running.insert(ticket, (xxh3_128(&step.to_bytes()), id.group));
             }
             // A transaction may undo the latest change.

@@ -184,8 +184,8 @@ impl Gateway {
                 gossip.hear(cx, *theirs);
                 Some(locate(cx))
             }
-            Call::Dismiss(number) if let Origin::Link(way, _) = origin => {
-                cx.offers.remove((way, number));
+            Call::Dismiss(number) if let Origin::Link(link_id, _) = origin => {
+                cx.offers.remove((link_id, number));
                 Some(Body::Done(true))
             }
             Call::Progress => Some(Body::Progress {
@@ -221,7 +221,9 @@ impl Gateway {
         let parked = self.parked.iter().map(|(origin, _)| *origin);
         let slow_reads = self.reader_calls.iter().filter_map(ReaderCall::origin_if_slow);
         let number_on_link = |origin| match (origin, probe) {
-            (Origin::Link(way, number), Origin::Link(probed, _)) if way == probed => Some(number),
+            (Origin::Link(link_id, number), Origin::Link(probed, _)) if link_id == probed => {
+                Some(number)
+            }
             (Origin::Own(number), Origin::Own(_)) => Some(number),
             _ => None,
         };
@@ -391,8 +393,8 @@ impl Gateway {
         let body = match call {
             Call::Window { id, offset, protocol } => self.replies.window(cx, id, offset, protocol),
             Call::ReadPart { id, offset } => self.exports.part(cx, id, offset),
-            Call::Fetch { number, offset } if let Origin::Link(way, _) = origin => {
-                cx.offers.piece(cx.node, cx.settings, (way, number), offset)
+            Call::Fetch { number, offset } if let Origin::Link(link_id, _) = origin => {
+                cx.offers.piece(cx.node, cx.settings, (link_id, number), offset)
             }
             _ => Some(Body::Refused(NONSENSE.into())),
         };
@@ -865,10 +867,12 @@ fn send_response(cx: &mut Context<'_>, origin: Origin, mut body: Body, may_wait:
     let response = Response { body, owners: layout.map(|layout| layout.owners.clone()) };
     match origin {
         Origin::Own(number) => cx.calls.responded(cx.node.now(), cx.hints, number, Some(response)),
-        Origin::Link(way, number) if weight > cx.settings.piece_bytes && may_offer(cx.hints) => {
-            let offer = cx.offers.add(cx.node, cx.settings, (way, number), response, may_wait);
-            cx.node.respond(way, number, offer.to_bytes());
+        Origin::Link(link_id, number)
+            if weight > cx.settings.piece_bytes && may_offer(cx.hints) =>
+        {
+            let offer = cx.offers.add(cx.node, cx.settings, (link_id, number), response, may_wait);
+            cx.node.respond(link_id, number, offer.to_bytes());
         }
-        Origin::Link(way, number) => cx.node.respond(way, number, response.to_bytes()),
+        Origin::Link(link_id, number) => cx.node.respond(link_id, number, response.to_bytes()),
     }
 }

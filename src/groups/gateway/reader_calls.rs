@@ -272,7 +272,7 @@ impl Gateway {
             {
                 self.replies.keep_long(cx, all, &renderings, true)
             }
-            (_, Continuation::Export(id, _), Body::Executed(report)) => {
+            (_, Continuation::Export(id, _), Body::BranchReport(report)) => {
                 self.exports.begin(cx, id, *report)
             }
             (.., body) => body,
@@ -315,7 +315,7 @@ fn decode_request(request: &[u8]) -> Foreign<'_> {
 /// Executes a transaction's commands, which no lock blocks, and returns the response.
 fn executed(store: &Arc<Store>, clock: UnixTime, execute: &Execute) -> Body {
     match participant::execute(store, clock, execute) {
-        Ok(report) => Body::Executed(Box::new(report)),
+        Ok(report) => Body::BranchReport(Box::new(report)),
         Err(reason) => Body::Stopped(reason),
     }
 }
@@ -354,7 +354,7 @@ fn loaded(store: &Store, mut body: Body, are_writes: bool) -> Body {
                 *outcome = Outcome::Failed(failure);
             }
         }
-        Body::Executed(report) => {
+        Body::BranchReport(report) => {
             if let Err(failure) =
                 report.results.iter_mut().try_for_each(|result| load(&mut result.0))
             {

@@ -12,7 +12,7 @@ use std::mem;
 
 use nodesync_base::clock::Now;
 use nodesync_base::types::{Failure, GroupId, Index, Rejected, Unserved};
-use nodesync_protocol::{ClusterPosition, Position, Reply};
+use nodesync_protocol::{ClusterPosition, FeedPosition, Reply};
 use nodesync_service::{Answer, ChangesQuery, NO_FEED, ReplyTo};
 use nodesync_store::Handover;
 
@@ -319,7 +319,7 @@ impl ChangeReader {
     /// The error for a group whose changes up to `oldest` are gone. It names the position after
     /// that index.
     fn compacted(&mut self, group: GroupId, oldest: Index) -> Reply {
-        self.since.0.insert(group, Position::behind(oldest));
+        self.since.0.insert(group, FeedPosition::behind(oldest));
         Reply::error(format!("COMPACTED {}", self.since))
     }
 }

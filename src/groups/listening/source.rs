@@ -11,8 +11,8 @@ use nodesync_base::clock::Now;
 use nodesync_base::types::glob::Glob;
 use nodesync_base::types::groups::Ownership;
 use nodesync_base::types::{Failure, Index, Publication, Rejected};
-use nodesync_protocol::{EventClasses, Position};
-use nodesync_service::{ChangesQuery, Compacted, Feed, Following, Page, notify};
+use nodesync_protocol::{EventClasses, FeedPosition};
+use nodesync_service::{ChangesCursor, ChangesQuery, Compacted, Feed, FeedPage, notify};
 use nodesync_store::Change;
 
 use crate::calls::Context;
@@ -203,7 +203,7 @@ fn notifications(
 /// relies on seeing each departure that was committed before its call.
 fn changes(
     cx: &Context<'_>,
-    since: Option<Position>,
+    since: Option<FeedPosition>,
     query: &ChangesQuery,
     applied: Index,
 ) -> Option<Body> {
@@ -228,7 +228,7 @@ fn changes(
             return Some(Body::Listened(ListenReply::Compacted(oldest)));
         }
     };
-    let following = Following {
+    let following = ChangesCursor {
         database: query.database,
         since,
         count: query.count as usize,
@@ -254,7 +254,7 @@ fn changes(
 
 /// Truncates a page once it is long, or before an entry that must begin a page. Returns the
 /// approximate bytes of its keys and strings.
-fn cut(page: &mut Page, following: &Following) -> usize {
+fn cut(page: &mut FeedPage, following: &ChangesCursor) -> usize {
     let (mut kept, mut bytes) = (0, 0);
     for entry in page.changes.chunk_by(|one, other| one.index == other.index) {
         let must_be_first =

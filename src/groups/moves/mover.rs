@@ -26,7 +26,7 @@ use nodesync_store::{CopyError, CopyStream, Store};
 
 use super::chunk_loader::ChunkLoader;
 use crate::calls::{CallResult, Context, OWN, Purpose};
-use crate::node::Facts;
+use crate::node::GroupStatus;
 use crate::topology::move_meter::MoveMeter;
 use crate::topology::pauses::PauseWait;
 use crate::wire::message::{Addressed, Body, Call, Description};
@@ -191,7 +191,7 @@ impl Mover {
                 self.propose(cx, MoveStep::Decide, GroupStep::Keep(leaving.attempt))
             }
             (_, None, Some(order)) if layout.ownership == Ownership::Valid => {
-                let Facts { away, roster, .. } = cx.node.facts();
+                let GroupStatus { away, roster, .. } = cx.node.facts();
                 if let Some(away) = away.iter().find(|id| !roster.standbys.contains(id)) {
                     return self
                         .give_up(cx, &format!("member {away}, which may hold eventual writes"));
@@ -343,7 +343,7 @@ impl Mover {
 
     /// Calls each member of this group that may hold eventual writes.
     fn ask_members(&mut self, cx: &mut Context<'_>, attempt: Box<MoveAttempt>, call: Call) {
-        let Facts { group, roster, .. } = cx.node.facts();
+        let GroupStatus { group, roster, .. } = cx.node.facts();
         let mut members = group.map(|group| group.members).unwrap_or_default();
         members.retain(|(id, _)| !roster.standbys.contains(id));
         let purpose = self.next_round(MoveStep::Attempt(attempt), members.len());

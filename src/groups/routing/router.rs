@@ -19,7 +19,7 @@ use nodesync_base::types::{
 };
 use nodesync_commands::{Boundary, Command, Del, Set, When};
 use nodesync_protocol::JobEnd;
-use nodesync_script_runs::speculation::{Work, WorkEnd};
+use nodesync_script_runs::speculation::{PartResult, TransactionPart};
 use nodesync_service::plan::Plan;
 use nodesync_service::retry::RetrySchedule;
 use nodesync_service::{Answer, Answers, ForwardedRequest, Rendering, ReplyTo, RoutedCommand};
@@ -215,7 +215,12 @@ impl Router {
                     if let RequestWork::Job(job) =
                         mem::replace(&mut request.task, RequestWork::Transaction)
                     {
-                        coordinator.take(cx, number, Work::Job(job.into_job()), deadline);
+                        coordinator.take(
+                            cx,
+                            number,
+                            TransactionPart::Job(job.into_job()),
+                            deadline,
+                        );
                     }
                     return;
                 }
@@ -236,7 +241,7 @@ impl Router {
                 let commands = parts.iter().map(|part| fan_out.for_transaction(part)).collect();
                 let earlier = self.transactions.insert(number, parts);
                 debug_assert!(earlier.is_none(), "a request has one transaction at a time");
-                return coordinator.take(cx, number, Work::Commands(commands), deadline);
+                return coordinator.take(cx, number, TransactionPart::Commands(commands), deadline);
             }
         };
         // A drained metadata group may be stopped before it is removed. Without indexes, a flush
@@ -414,15 +419,15 @@ impl Router {
     }
 
     /// Takes the end of a request's transaction.
-    fn transaction_ended(&mut self, cx: &mut Context<'_>, number: u64, end: WorkEnd) {
+    fn transaction_ended(&mut self, cx: &mut Context<'_>, number: u64, end: PartResult) {
         let outcomes = match end {
-            WorkEnd::Job(JobEnd::Elsewhere(job)) => {
+            PartResult::Job(JobEnd::Elsewhere(job)) => {
                 let Some(request) = self.requests.get_mut(&number) else { return };
                 request.task = RequestWork::Job(JobForwarding::new(job));
                 return self.round_ended(cx, number);
             }
-            WorkEnd::Job(end) => return self.end_job(cx, number, end),
-            WorkEnd::Outcomes(outcomes) => outcomes,
+            PartResult::Job(end) => return self.end_job(cx, number, end),
+            PartResult::Outcomes(outcomes) => outcomes,
         };
         let parts = self.transactions.remove(&number).unwrap_or_default();
         if let Some(request) = self.requests.get_mut(&number)

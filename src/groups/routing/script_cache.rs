@@ -15,7 +15,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use nodesync_base::types::{GroupId, Outcome, Unknown, Value};
 use nodesync_commands::{Command, Scripted};
-use nodesync_protocol::{Job, JobEnd, Reply, Step};
+use nodesync_protocol::{Job, JobEnd, JobStep, Reply};
 use nodesync_service::{Answer, Answers, ReplyTo};
 
 use crate::calls::{CallResult, Context, Purpose};
@@ -61,13 +61,13 @@ impl CacheChanges {
     pub fn of(cx: &Context<'_>, job: &Job) -> CacheChanges {
         let mut changes = Vec::new();
         let mut has_flushed = false;
-        let steps = job.forwarded_steps().iter().filter(|step| !matches!(step, Step::Logged(_)));
+        let steps = job.forwarded_steps().iter().filter(|step| !matches!(step, JobStep::Logged(_)));
         for (position, step) in steps.enumerate() {
             let change = match step {
-                Step::Load(text) => CacheChange::Load(Bytes::copy_from_slice(text)),
-                Step::Flush => CacheChange::Flush,
-                Step::Run(call) if call.is_by_sha || call.is_function => continue,
-                Step::Run(call) if has_flushed || !is_cached(cx, call.script()) => {
+                JobStep::Load(text) => CacheChange::Load(Bytes::copy_from_slice(text)),
+                JobStep::Flush => CacheChange::Flush,
+                JobStep::Run(call) if call.is_by_sha || call.is_function => continue,
+                JobStep::Run(call) if has_flushed || !is_cached(cx, call.script()) => {
                     CacheChange::Eval(Bytes::copy_from_slice(call.script()))
                 }
                 _ => continue,
@@ -88,7 +88,7 @@ impl ScriptCache {
         mut job: Box<Job>,
         reply_to: &ReplyTo,
     ) -> Option<Box<Job>> {
-        let names = job.forwarded_steps().iter().flat_map(Step::script_names);
+        let names = job.forwarded_steps().iter().flat_map(JobStep::script_names);
         let names: BTreeSet<_> =
             names.filter(|sha| cx.node.store().scripts.get(sha).is_none()).collect();
         if mem::replace(&mut job.has_searched, true) || names.is_empty() {

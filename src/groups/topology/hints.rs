@@ -26,7 +26,7 @@ const SILENCE: Duration = Duration::from_millis(1_200);
 
 /// The cluster as one node knows it, for operators and for cluster clients.
 #[derive(Clone, Debug)]
-pub struct Picture {
+pub struct ClusterTopology {
     /// The latest known owner of each slot.
     pub owners: SlotMap<Owner>,
     /// The latest description of each other group, and the time of its arrival.
@@ -348,11 +348,11 @@ impl Hints {
     }
 
     /// The cluster as this node knows it, if that has changed since the last call.
-    pub fn take_picture(&mut self) -> Option<Picture> {
+    pub fn take_picture(&mut self) -> Option<ClusterTopology> {
         let owners = self.owners.as_ref().filter(|_| std::mem::take(&mut self.has_news))?.clone();
         let others = self.heard.clone();
         let moves = self.moves.clone();
-        Some(Picture {
+        Some(ClusterTopology {
             owners,
             others,
             waits_for: self.waits_for.clone(),

@@ -29,7 +29,9 @@ use nodesync_base::types::{
 };
 use nodesync_commands::{Command, Exists};
 use nodesync_protocol::JobEnd;
-use nodesync_script_runs::speculation::{Branches, RUNS_BEFORE_COPIES, Speculation, Work, WorkEnd};
+use nodesync_script_runs::speculation::{
+    Branches, PartResult, RUNS_BEFORE_COPIES, Speculation, TransactionPart,
+};
 use nodesync_service::plan;
 use nodesync_store::OptimisticTransaction;
 
@@ -164,7 +166,8 @@ impl Attempt {
             unlocked.entry(branches.owner(key)).or_default().push(key.clone());
         }
         let scripts_max = if batch.is_alone { 1 } else { plan::SCRIPTS_MAX };
-        let speculation = Speculation::new(mem::take(&mut batch.works), branches, scripts_max);
+        let speculation =
+            Speculation::new(mem::take(&mut batch.client_parts), branches, scripts_max);
         Attempt {
             id,
             batch,
@@ -376,7 +379,7 @@ impl Attempt {
         if !is_complete && self.batch.is_disjoint() {
             return Err(StopReason::Changed);
         }
-        let Speculation { branches, works, .. } = self.speculation();
+        let Speculation { branches, client_parts, .. } = self.speculation();
         if let Some(group) = branches.too_old {
             return Err(match branches.older_groups[&group] {
                 Some(_) => StopReason::Failed(Failure::OwnerNotUpgraded),
@@ -397,7 +400,7 @@ impl Attempt {
         }
         // The other requests of a batch get guesses, so with a nondeterministic script no run would
         // count.
-        if branches.is_nondeterministic() && branches.has_guessed() && works.len() > 1 {
+        if branches.is_nondeterministic() && branches.has_guessed() && client_parts.len() > 1 {
             return Err(StopReason::Stuck);
         }
         let own = cx.hints.own();
@@ -588,11 +591,11 @@ impl Attempt {
                 transfer.response = Some(body);
                 None
             }
-            (Ok(Body::Executed(report)), Phase::Execute(wanted), Some(speculation)) => {
+            (Ok(Body::BranchReport(report)), Phase::Execute(wanted), Some(speculation)) => {
                 let taken = speculation.branches.take(group, &wanted[&group], *report);
                 taken.err().map(|_| StopReason::Changed)
             }
-            (Ok(Body::Executed(_) | Body::Outcomes(_) | Body::Done(_)), ..) => None,
+            (Ok(Body::BranchReport(_) | Body::Outcomes(_) | Body::Done(_)), ..) => None,
             (Ok(Body::Stopped(reason)), ..) => Some(reason),
             (Ok(_), ..) => Some(StopReason::of(Unknown::Forgotten.into())),
             (Err(unserved), ..) => Some(StopReason::of(unserved)),
@@ -633,10 +636,11 @@ impl Attempt {
     }
 
     /// Takes the results of the requests, after [`AttemptResult::Done`].
-    pub fn take_ends(&mut self) -> Vec<(u64, WorkEnd)> {
-        let Speculation { works, mut ends, .. } = *self.speculation.take().expect("it has run");
-        for (work, end) in works.into_iter().zip(&mut ends) {
-            if let (Work::Job(mut job), WorkEnd::Job(end)) = (work, end) {
+    pub fn take_ends(&mut self) -> Vec<(u64, PartResult)> {
+        let Speculation { client_parts, mut ends, .. } =
+            *self.speculation.take().expect("it has run");
+        for (work, end) in client_parts.into_iter().zip(&mut ends) {
+            if let (TransactionPart::Job(mut job), PartResult::Job(end)) = (work, end) {
                 job.unbundle(end);
             }
         }
@@ -646,9 +650,10 @@ impl Attempt {
     /// Takes the requests back, after [`AttemptResult::Unknown`]. Each job's bundle shrinks to the
     /// steps of the latest run, because exactly those may be done.
     pub fn take_doubtful_batch(&mut self) -> Batch {
-        let Speculation { works, ends, .. } = self.speculation();
-        for pair in works.iter_mut().zip(ends.iter()) {
-            if let (Work::Job(job), WorkEnd::Job(JobEnd::Done { replies, .. })) = pair {
+        let Speculation { client_parts, ends, .. } = self.speculation();
+        for pair in client_parts.iter_mut().zip(ends.iter()) {
+            if let (TransactionPart::Job(job), PartResult::Job(JobEnd::Done { replies, .. })) = pair
+            {
                 job.bundle_len = replies.len();
             }
         }
@@ -658,7 +663,7 @@ impl Attempt {
     /// Takes the requests back, after [`AttemptResult::Aborted`].
     pub fn take_batch(&mut self) -> Batch {
         self.note_keys();
-        self.batch.works = mem::take(&mut self.speculation().works);
+        self.batch.client_parts = mem::take(&mut self.speculation().client_parts);
         self.batch.shortage = self.speculation().branches.memory.shortage();
         mem::take(&mut self.batch)
     }

@@ -15,7 +15,7 @@ use nodesync_base::types::{
 };
 use nodesync_commands::Command;
 use nodesync_protocol::JobEnd;
-use nodesync_script_runs::speculation::{Work, WorkEnd, is_blind_write};
+use nodesync_script_runs::speculation::{PartResult, TransactionPart, is_blind_write};
 use nodesync_service::retry;
 use nodesync_store::slot::slot_number;
 
@@ -39,7 +39,7 @@ pub(super) struct Batch {
     /// The router's number of each request, and the time after which no attempt begins for it.
     pub requests: Vec<(u64, Now)>,
     /// The commands or the job of each request. Empty while an attempt has them.
-    pub works: Vec<Work>,
+    pub client_parts: Vec<TransactionPart>,
     /// The keys that the requests name, and those that their attempts have found.
     pub keys: BTreeSet<Key>,
     /// The keys that this batch has reserved in the queue. Other requests wait for them.
@@ -69,12 +69,12 @@ pub(super) struct Batch {
 
 impl Batch {
     /// The batch of one request.
-    pub fn of(now: Now, request: u64, work: Work, deadline: Now) -> Batch {
+    pub fn of(now: Now, request: u64, work: TransactionPart, deadline: Now) -> Batch {
         let mut keys = BTreeSet::new();
         let mut bytes = 0;
-        let mut is_blind = matches!(work, Work::Commands(_));
+        let mut is_blind = matches!(work, TransactionPart::Commands(_));
         match &work {
-            Work::Commands(commands) => {
+            TransactionPart::Commands(commands) => {
                 for encoded in commands {
                     bytes += encoded.len();
                     for command in Command::decode_all(encoded).flatten() {
@@ -83,14 +83,14 @@ impl Batch {
                     }
                 }
             }
-            Work::Job(job) => {
+            TransactionPart::Job(job) => {
                 keys.extend(job.forwarded_keys());
                 bytes += job.forwarded_bytes();
             }
         }
         Batch {
             requests: vec![(request, deadline)],
-            works: vec![work],
+            client_parts: vec![work],
             keys,
             bytes,
             joins_disjoint: is_blind && bytes <= DISJOINT_BYTES_MAX,
@@ -108,13 +108,13 @@ impl Batch {
                 .iter()
                 .any(|prefix| Database::of(prefix) == Database::of(key) && key.starts_with(prefix))
         };
-        self.works.iter().any(|work| match work {
-            Work::Commands(commands) => {
+        self.client_parts.iter().any(|work| match work {
+            TransactionPart::Commands(commands) => {
                 self.keys.iter().any(is_covered)
                     && commands.iter().any(|encoded| Command::any_changes_data(encoded))
             }
             // A script may use keys that it does not name.
-            Work::Job(_) => true,
+            TransactionPart::Job(_) => true,
         })
     }
 
@@ -164,9 +164,9 @@ impl Batch {
         let bytes_max = if is_disjoint { DISJOINT_BYTES_MAX } else { BYTES_MAX };
         // A script may be allowed to add data at `maxmemory`. No other client may share that
         // exemption.
-        let is_exempt = |batch: &Batch| match &batch.works[0] {
-            Work::Job(job) => job.caller.memory_is_full(),
-            Work::Commands(_) => false,
+        let is_exempt = |batch: &Batch| match &batch.client_parts[0] {
+            TransactionPart::Job(job) => job.caller.memory_is_full(),
+            TransactionPart::Commands(_) => false,
         };
         self.requests.len() + other.requests.len() <= REQUESTS_MAX
             && self.bytes + other.bytes <= bytes_max
@@ -178,7 +178,7 @@ impl Batch {
     pub fn append(&mut self, mut other: Batch) {
         self.reserved.append(&mut other.reserved);
         self.requests.append(&mut other.requests);
-        self.works.append(&mut other.works);
+        self.client_parts.append(&mut other.client_parts);
         self.keys.extend(other.keys);
         self.bytes += other.bytes;
         self.conflicts = self.conflicts.max(other.conflicts);
@@ -206,10 +206,10 @@ impl Batch {
 
     /// Splits into one batch for the first command or script of each request. Each must run alone.
     pub fn split(mut self) -> Vec<Batch> {
-        for work in &mut self.works {
+        for work in &mut self.client_parts {
             match work {
-                Work::Commands(commands) => commands.truncate(1),
-                Work::Job(job) => job.bundle_len = 1,
+                TransactionPart::Commands(commands) => commands.truncate(1),
+                TransactionPart::Job(job) => job.bundle_len = 1,
             }
         }
         self.separate().into_iter().map(|single| Batch { is_alone: true, ..single }).collect()
@@ -218,11 +218,11 @@ impl Batch {
     /// Splits into one batch for each request. Each is joined again only with requests that share a
     /// key.
     pub fn separate(mut self) -> Vec<Batch> {
-        let all = self.requests.iter().zip(mem::take(&mut self.works));
+        let all = self.requests.iter().zip(mem::take(&mut self.client_parts));
         all.map(|(request, work)| self.single(*request, work)).collect()
     }
 
-    fn single(&self, (request, deadline): (u64, Now), work: Work) -> Batch {
+    fn single(&self, (request, deadline): (u64, Now), work: TransactionPart) -> Batch {
         let Batch { attempts, staging_attempts, .. } = *self;
         let single = Batch::of(self.since, request, work, deadline);
         Batch { attempts, staging_attempts, joins_disjoint: false, ..single }
@@ -240,13 +240,13 @@ impl Batch {
     pub fn take_overdue(&mut self, now: Now) -> Vec<Batch> {
         let mut overdue = Vec::new();
         for (request, work) in
-            mem::take(&mut self.requests).into_iter().zip(mem::take(&mut self.works))
+            mem::take(&mut self.requests).into_iter().zip(mem::take(&mut self.client_parts))
         {
             if request.1 <= now {
                 overdue.push(self.single(request, work));
             } else {
                 self.requests.push(request);
-                self.works.push(work);
+                self.client_parts.push(work);
             }
         }
         overdue
@@ -256,37 +256,38 @@ impl Batch {
     pub fn is_job_of_one_old_group(&self, hints: &Hints) -> bool {
         let mut owners = self.keys.iter().map(|key| hints.owner(slot_number(key)));
         let old = owners.next().filter(|group| hints.has_transactions(*group) == Some(false));
-        matches!(self.works[..], [Work::Job(_)])
+        matches!(self.client_parts[..], [TransactionPart::Job(_)])
             && old.is_some_and(|old| owners.all(|owner| owner == old))
     }
 
     /// True for a single job of which only a plain command is left to run.
     pub fn is_lone_command_of_job(&self) -> bool {
-        matches!(&self.works[..], [Work::Job(job)] if job.begins_with_lone_command())
+        let [TransactionPart::Job(job)] = &self.client_parts[..] else { return false };
+        job.begins_with_lone_command()
     }
 
     /// Returns its jobs to the router, which forwards them.
-    pub fn hand_back(self, ended: &mut Vec<(u64, WorkEnd)>) {
-        for ((request, _), work) in self.requests.into_iter().zip(self.works) {
-            if let Work::Job(job) = work {
-                ended.push((request, WorkEnd::Job(JobEnd::Elsewhere(job))));
+    pub fn hand_back(self, ended: &mut Vec<(u64, PartResult)>) {
+        for ((request, _), work) in self.requests.into_iter().zip(self.client_parts) {
+            if let TransactionPart::Job(job) = work {
+                ended.push((request, PartResult::Job(JobEnd::Elsewhere(job))));
             }
         }
     }
 
     /// Ends all its requests with a failure.
-    pub fn fail(self, cx: &mut Context<'_>, failure: Failure, ended: &mut Vec<(u64, WorkEnd)>) {
+    pub fn fail(self, cx: &mut Context<'_>, failure: Failure, ended: &mut Vec<(u64, PartResult)>) {
         let is_unknown = matches!(failure, Failure::Unserved(Unserved::Unknown(_)));
         self.report(cx, if is_unknown { TransactionEnd::Unknown } else { TransactionEnd::Aborted });
-        for ((request, _), work) in self.requests.into_iter().zip(self.works) {
+        for ((request, _), work) in self.requests.into_iter().zip(self.client_parts) {
             let end = match work {
-                Work::Commands(commands) => {
+                TransactionPart::Commands(commands) => {
                     // The later commands of a pipeline get their own attempt, unless they may be
                     // done.
                     let count = if is_unknown { commands.len() } else { 1 };
-                    WorkEnd::Outcomes(vec![Outcome::Failed(failure); count])
+                    PartResult::Outcomes(vec![Outcome::Failed(failure); count])
                 }
-                Work::Job(mut job) => WorkEnd::Job(job.failed_elsewhere(failure)),
+                TransactionPart::Job(mut job) => PartResult::Job(job.failed_elsewhere(failure)),
             };
             ended.push((request, end));
         }

@@ -9,7 +9,7 @@ use nodesync_base::types::groups::{StagedId, ValuePart};
 use nodesync_base::types::{
     Consumer, Failure, Key, KeyState, Level, Outcome, Record, Reserved, Rules, StopReason, UnixTime,
 };
-use nodesync_script_runs::speculation::Executed;
+use nodesync_script_runs::speculation::BranchReport;
 use nodesync_store::{CopyError, CopyStream, SlotCopy};
 
 use crate::calls::Context;
@@ -85,7 +85,7 @@ struct Export {
 
 impl Exports {
     /// Keeps the value that the last command of a branch has returned.
-    pub fn begin(&mut self, cx: &Context<'_>, id: StagedId, report: Executed) -> Body {
+    pub fn begin(&mut self, cx: &Context<'_>, id: StagedId, report: BranchReport) -> Body {
         // The call may come twice.
         if !self.0.is_open(id) {
             match Export::new(cx, report) {
@@ -117,7 +117,7 @@ impl Exports {
 }
 
 impl Export {
-    fn new(cx: &Context<'_>, mut report: Executed) -> Result<Export, StopReason> {
+    fn new(cx: &Context<'_>, mut report: BranchReport) -> Result<Export, StopReason> {
         let Some((Outcome::Value(value) | Outcome::Object(value), _)) = report.results.pop() else {
             return Err(StopReason::Changed);
         };

@@ -32,7 +32,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use nodesync_base::clock::Now;
 use nodesync_base::types::groups::TransactionId;
 use nodesync_base::types::{Failure, QueuePlace, RequestId, StopReason, Unserved};
-use nodesync_script_runs::speculation::{Speculation, Work, WorkEnd};
+use nodesync_script_runs::speculation::{PartResult, Speculation, TransactionPart};
 use nodesync_service::retry;
 
 use self::attempt::{Attempt, AttemptResult, IsCancelled};
@@ -67,7 +67,7 @@ pub(super) struct Coordinator {
     steps: Steps,
     recovery: Recovery,
     /// The results of requests, for the router.
-    ended: Vec<(u64, WorkEnd)>,
+    ended: Vec<(u64, PartResult)>,
 }
 
 impl Coordinator {
@@ -89,7 +89,7 @@ impl Coordinator {
     }
 
     /// Takes the work of a request. No attempt for it begins after `deadline`.
-    pub fn take(&mut self, cx: &Context<'_>, request: u64, work: Work, deadline: Now) {
+    pub fn take(&mut self, cx: &Context<'_>, request: u64, work: TransactionPart, deadline: Now) {
         let now = cx.node.now();
         let pauses = &cx.hints.pauses;
         let mut batch = Batch::of(now, request, work, deadline);
@@ -143,7 +143,7 @@ impl Coordinator {
     }
 
     /// Takes the results of the finished requests.
-    pub fn take_ended(&mut self) -> Vec<(u64, WorkEnd)> {
+    pub fn take_ended(&mut self) -> Vec<(u64, PartResult)> {
         std::mem::take(&mut self.ended)
     }
 

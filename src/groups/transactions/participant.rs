@@ -12,7 +12,7 @@ use nodesync_base::types::{Failure, Key, KeyState, Outcome, StopReason, UnixTime
 use nodesync_commands::{
     COMMAND_WORK_MAX, Command, Dump, Estimate, Event, GroupStepExt, Put, Scope, Ttl,
 };
-use nodesync_script_runs::speculation::{BranchStage, Executed, StageError};
+use nodesync_script_runs::speculation::{BranchReport, BranchStage, StageError};
 use nodesync_service::with_bytes;
 use nodesync_store::{AppliedSizes, Store};
 
@@ -54,7 +54,7 @@ pub(crate) fn execute(
     store: &Arc<Store>,
     clock: UnixTime,
     Execute { commands, time, copies, .. }: &Execute,
-) -> Result<Executed, StopReason> {
+) -> Result<BranchReport, StopReason> {
     if Estimate::best_case(AppliedSizes(Some(store))).all(commands).work > COMMAND_WORK_MAX {
         return Err(StopReason::Failed(Failure::TooMuchWork));
     }
@@ -67,7 +67,7 @@ pub(crate) fn execute(
     })?;
     let read_set = stage.read_set().to_vec();
     let copies = copy(store, &copies.0, copies.1);
-    Ok(Executed { time, results, read_set, copies })
+    Ok(BranchReport { time, results, read_set, copies })
 }
 
 /// The transaction step in a command, if that step applies prepared writes.

@@ -198,7 +198,7 @@ mod tests {
     use nodesync_store::testing::requests;
 
     use super::*;
-    use nodesync_script_runs::speculation::Work;
+    use nodesync_script_runs::speculation::TransactionPart;
     use nodesync_service::DELAY_MAX;
 
     const SIBLINGS_MIN: usize = 3;
@@ -213,7 +213,7 @@ mod tests {
     /// Queues these requests, which get their positions as numbers.
     fn push(queue: &mut BatchQueue, lines: &[impl AsRef<str>]) {
         for (number, line) in (0..).zip(lines) {
-            let work = Work::Commands(vec![requests::encoded(line.as_ref()).into()]);
+            let work = TransactionPart::Commands(vec![requests::encoded(line.as_ref()).into()]);
             queue.push(Batch::of(START, number, work, START + WAIT_MAX));
         }
     }

@@ -4,7 +4,7 @@
 
 use nodesync_base::codec::byte_form;
 use nodesync_base::types::{Index, Publication, Value};
-use nodesync_protocol::{Position, Reply};
+use nodesync_protocol::{FeedPosition, Reply};
 use nodesync_service::{ChangesQuery, SubscribersQuery};
 use nodesync_store::Handover;
 
@@ -14,7 +14,7 @@ use nodesync_store::Handover;
 pub enum ListenCall {
     /// Reads a page of the feed after a ReadIndex → `Page`, `Compacted` or `NoFeed`. Without
     /// `since`, it asks for the current position.
-    Changes { since: Option<Position>, query: ChangesQuery },
+    Changes { since: Option<FeedPosition>, query: ChangesQuery },
     /// Waits at most `millis` for a change after the index `since` → `Done`.
     AwaitChange { since: Index, millis: u64 },
     /// Waits at most `millis` for keyspace notifications of these classes → `Events`.
@@ -62,7 +62,7 @@ pub enum ListenReply {
 #[derive(Clone, Debug)]
 pub struct GroupPage {
     /// The position to continue from.
-    pub next: Position,
+    pub next: FeedPosition,
     /// The log index of the first change, whether or not the query matches it. `None` if there is
     /// no change.
     pub first: Option<Index>,

@@ -17,8 +17,8 @@ use nodesync_base::types::{
     RequestId, StopReason, UnixTime, Unserved,
 };
 use nodesync_protocol::{Protocol, SearchQuery};
-use nodesync_script_runs::speculation::Executed;
-use nodesync_service::{Counts, CutCheck, Rendering, Share};
+use nodesync_script_runs::speculation::BranchReport;
+use nodesync_service::{CutCheck, ElementCounts, Rendering, Share};
 use nodesync_store::Resolution;
 
 use super::listen_calls::{ListenCall, ListenReply};
@@ -105,7 +105,7 @@ pub enum Call {
     /// Sends the caller's description, and asks for the addresses of all groups → `Located`. From
     /// level 8 on.
     Locate(Box<Description>),
-    /// Executes a transaction's commands without applying them → `Executed` or `Stopped`. With
+    /// Executes a transaction's commands without applying them → `BranchReport` or `Stopped`. With
     /// `is_fresh` it waits for a ReadIndex. From level 8 on.
     Execute { execute: Execute, is_fresh: bool },
     /// Validates a read set after a ReadIndex → `Done` or `Stopped`. The keys must have these
@@ -221,14 +221,14 @@ pub enum Body {
     Refused(String),
     /// This copy of the call has no result. Another member may have one.
     Unserved(Unserved),
-    Executed(Box<Executed>),
+    BranchReport(Box<BranchReport>),
     Stopped(StopReason),
     Exporter(NodeId),
     Part(ValuePart),
     /// The keys that have elements, and the keys that the group does not serve. The watches of both
     /// end.
     Elements {
-        filled: Vec<(Key, Counts)>,
+        filled: Vec<(Key, ElementCounts)>,
         elsewhere: Vec<Key>,
     },
     Scripts(Vec<Bytes>),
@@ -467,7 +467,7 @@ byte_form!(enum Body {
     4 Done(is_done),
     5 Refused(reason),
     6 Unserved(unserved),
-    70 Executed(report),
+    70 BranchReport(report),
     71 Stopped(reason),
     74 Exporter(node),
     75 Part(part),

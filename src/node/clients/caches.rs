@@ -1,10 +1,10 @@
 //! Client-side caching (CLIENT TRACKING): a client that caches a key must learn when the key
 //! changes. This node sends the invalidations to its own clients, whichever node took the write.
 //!
-//! The table registers a client for a key before the client reads the key ([`Caches::note`]).
-//! Invalidations are sent after the store has the new value ([`Caches::changed`]). So a client that
-//! has read the old value gets the invalidation. It arrives after the reply, because one thread or
-//! event loop writes both.
+//! The table registers a client for a key before the client reads the key
+//! ([`ClientTracking::note`]). Invalidations are sent after the store has the new value
+//! ([`ClientTracking::changed`]). So a client that has read the old value gets the invalidation. It
+//! arrives after the reply, because one thread or event loop writes both.
 //!
 //! # The path of an invalidation
 //!
@@ -25,11 +25,13 @@ use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 
 use nodesync_base::types::{Index, Key};
 use nodesync_protocol::{Push, Reply, RunKeys, Tracking};
-use nodesync_service::{ChangeSource, Stale, TrackedKeys, TrackingCounts, TrackingLimits};
+use nodesync_service::{
+    ChangeSource, InvalidatedKeys, TrackedKeys, TrackingCounts, TrackingLimits,
+};
 use parking_lot::Mutex;
 
 use super::memory::ClientMemory;
-use super::pushes::Said;
+use super::pushes::SharedPush;
 use super::registry::ConnectedClient;
 
 /// The most memory of the table of tracked keys. A million short keys need half of it.
@@ -44,7 +46,7 @@ const CLIENTS_PART: usize = 2;
 const NO_ENTRY: Index = 0;
 
 /// The keys that this node's clients cache, and the sender of their invalidations.
-pub struct Caches {
+pub struct ClientTracking {
     /// Lock order: this table, then a client's push queue, then an event loop's mailbox. The holder
     /// of this lock waits for nothing else.
     table: Mutex<TrackedKeys<InvalidationTarget>>,
@@ -68,10 +70,10 @@ struct InvalidationTarget {
     redirect: Option<Arc<ConnectedClient>>,
 }
 
-impl Caches {
+impl ClientTracking {
     /// Creates an empty table. At most `push_bytes_max` bytes of messages may wait for one client.
-    pub fn new(memory: Arc<ClientMemory>, push_bytes_max: usize) -> Caches {
-        Caches {
+    pub fn new(memory: Arc<ClientMemory>, push_bytes_max: usize) -> ClientTracking {
+        ClientTracking {
             table: Mutex::default(),
             are_used: AtomicBool::new(false),
             keys_max: AtomicUsize::new(0),
@@ -113,7 +115,7 @@ impl Caches {
     }
 
     /// Gives a tracking client new options, while its old options hold until
-    /// [`Caches::end_former`].
+    /// [`ClientTracking::end_former`].
     pub fn overlap(
         &self,
         client: &Arc<ConnectedClient>,
@@ -124,16 +126,16 @@ impl Caches {
         self.change_options(client, |table| table.overlap(client.id, target, tracking));
     }
 
-    /// Ends the oldest options that [`Caches::overlap`] has kept in force for this client.
+    /// Ends the oldest options that [`ClientTracking::overlap`] has kept in force for this client.
     pub fn end_former(&self, client: &ConnectedClient) {
         self.change_options(client, |table| table.end_former(client.id));
         client.has_lost_redirect.store(false, Ordering::Relaxed);
     }
 
     /// Answers CLIENT TRACKINGINFO.
-    pub fn describe(&self, client: &ConnectedClient, is_called: bool) -> Reply {
+    pub fn describe(&self, client: &ConnectedClient, has_caching_call: bool) -> Reply {
         let is_broken = client.has_lost_redirect.load(Ordering::Relaxed);
-        Tracking::describe(self.table.lock().tracking(client.id), is_called, is_broken)
+        Tracking::describe(self.table.lock().tracking(client.id), has_caching_call, is_broken)
     }
 
     /// The numbers for INFO.
@@ -181,8 +183,8 @@ impl Caches {
         self.table.lock().all_changed(|stale, targets| self.tell(stale, entry, targets));
     }
 
-    fn tell(&self, stale: Stale, entry: Index, targets: Vec<InvalidationTarget>) {
-        let said = Said::new(Push::invalidation(stale).of_entry(entry), &self.memory);
+    fn tell(&self, stale: InvalidatedKeys, entry: Index, targets: Vec<InvalidationTarget>) {
+        let said = SharedPush::new(Push::invalidation(stale).of_entry(entry), &self.memory);
         for InvalidationTarget { client, redirect } in targets {
             let is_open = match redirect {
                 None => client.tell(&said, self.push_bytes_max),
@@ -192,7 +194,7 @@ impl Caches {
                 Some(other) => {
                     client.has_lost_redirect.store(true, Ordering::Relaxed);
                     let push = Push::broken_redirect(other.id.cast_signed());
-                    client.tell(&Said::new(push, &self.memory), self.push_bytes_max)
+                    client.tell(&SharedPush::new(push, &self.memory), self.push_bytes_max)
                 }
             };
             self.closed.fetch_add(u64::from(!is_open), Ordering::Relaxed);

@@ -8,20 +8,20 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use crossbeam_channel::{Receiver, RecvTimeoutError, Sender, unbounded};
-use nodesync_groups::{BackupReader, Delivery};
+use nodesync_groups::{BackupDelivery, BackupReader};
 
 /// The most pieces that wait for the reader.
 const PIECES_AHEAD: usize = 16;
 
 /// The reading end of the backup. Dropping it ends the backup.
 pub struct ClusterBackup {
-    deliveries: Receiver<Delivery>,
+    deliveries: Receiver<BackupDelivery>,
     _alive: Arc<()>,
 }
 
 #[derive(Debug)]
 struct SendingEnd {
-    deliveries: Sender<Delivery>,
+    deliveries: Sender<BackupDelivery>,
     alive: Weak<()>,
 }
 
@@ -35,19 +35,19 @@ impl ClusterBackup {
 
     /// The next delivery, if it comes within `wait_max`. After a piece, the caller must wake the
     /// thread `groups`, which may be waiting for capacity.
-    pub fn next(&self, wait_max: Duration) -> Option<Delivery> {
+    pub fn next(&self, wait_max: Duration) -> Option<BackupDelivery> {
         match self.deliveries.recv_timeout(wait_max) {
             Ok(delivery) => Some(delivery),
             Err(RecvTimeoutError::Timeout) => None,
             Err(RecvTimeoutError::Disconnected) => {
-                Some(Delivery::Failed("the node is stopping".into()))
+                Some(BackupDelivery::Failed("the node is stopping".into()))
             }
         }
     }
 }
 
 impl BackupReader for SendingEnd {
-    fn put(&self, delivery: Delivery) {
+    fn put(&self, delivery: BackupDelivery) {
         let _ = self.deliveries.send(delivery);
     }
 

@@ -7,7 +7,7 @@
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use nodesync_protocol::{ClientFilter, ClientKind, ClientTest, Profile, Unblocked};
+use nodesync_protocol::{ClientCondition, ClientFilter, ClientKind, Profile, UnblockMode};
 
 use super::registry::{Blocked, Clients, ConnectedClient};
 
@@ -21,7 +21,7 @@ impl ConnectedClient {
     }
 
     /// CLIENT UNBLOCK: ends the client's wait. Returns false if the client is not blocked.
-    pub fn unblock(&self, how: Unblocked) -> bool {
+    pub fn unblock(&self, how: UnblockMode) -> bool {
         let mut blocked = self.blocked.lock();
         let waits = *blocked == Blocked::Yes;
         if waits {
@@ -71,19 +71,19 @@ impl ConnectedClient {
     /// True if this client matches `filter`, which the client `asking` has sent.
     pub fn matches(&self, filter: &ClientFilter, asking: &ConnectedClient) -> bool {
         let (active, profile) = self.latest();
-        let passes = |test: &ClientTest| match test {
-            ClientTest::Id(ids) => ids.binary_search(&self.id).is_ok(),
-            ClientTest::Kind(kind) => *kind == self.kind(),
+        let passes = |test: &ClientCondition| match test {
+            ClientCondition::Id(ids) => ids.binary_search(&self.id).is_ok(),
+            ClientCondition::Kind(kind) => *kind == self.kind(),
             // As in Valkey, an empty value does not find the clients without a name.
-            ClientTest::Field(name, value) => {
+            ClientCondition::Field(name, value) => {
                 !value.is_empty() && *value == self.field(name, &profile)
             }
-            ClientTest::Age(seconds) => self.since.elapsed().as_secs() >= *seconds,
-            ClientTest::Idle(seconds) => active.elapsed().as_secs() >= *seconds,
-            ClientTest::Flags(flags) => {
+            ClientCondition::Age(seconds) => self.since.elapsed().as_secs() >= *seconds,
+            ClientCondition::Idle(seconds) => active.elapsed().as_secs() >= *seconds,
+            ClientCondition::Flags(flags) => {
                 flags.chars().all(|flag| self.flags(&profile).contains(flag))
             }
-            ClientTest::Capa(letters) => letters.is_empty() || profile.follows_redirects,
+            ClientCondition::Capa(letters) => letters.is_empty() || profile.follows_redirects,
         };
         let is_skipped = filter.skip_self && self.id == asking.id;
         !is_skipped && filter.tests.iter().all(|(test, holds)| passes(test) == *holds)

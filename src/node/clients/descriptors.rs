@@ -35,7 +35,7 @@ pub struct ConnectionLimits {
     /// The most clients at a time: `--maxclients`, or fewer if the system allows no more.
     pub clients: usize,
     /// The most unauthenticated connections at a time. They count as clients.
-    pub strangers: usize,
+    pub unauthenticated: usize,
     /// The most threads of the connection thread pool.
     pub threads: usize,
     /// With `--io threads`, the most connections that get a thread. An event loop serves the rest.
@@ -73,7 +73,7 @@ impl ConnectionLimits {
         self.threads = address_space::threads_max(bytes);
         // With either front end, an unauthenticated connection that claims to be a peer gets a
         // thread.
-        self.strangers = self.strangers.min(self.threads / 4);
+        self.unauthenticated = self.unauthenticated.min(self.threads / 4);
         self.client_threads = address_space::client_threads_max(bytes);
         self
     }
@@ -98,11 +98,11 @@ impl ConnectionLimits {
         }
         // A quarter of the slots is more than the clients that are about to authenticate need at a
         // time. On a small node, 16 slots also suffice for the handshakes of its peers.
-        let strangers = (clients / 4).max(16);
+        let unauthenticated = (clients / 4).max(16);
         let limit = limit.filter(|_| clients < maxclients);
         Ok(ConnectionLimits {
             clients,
-            strangers,
+            unauthenticated,
             threads: usize::MAX,
             client_threads: usize::MAX,
             limit,
@@ -125,7 +125,7 @@ mod tests {
         let (threads, client_threads) = (usize::MAX, usize::MAX);
         let all = ConnectionLimits {
             clients: 10_000,
-            strangers: 2_500,
+            unauthenticated: 2_500,
             threads,
             client_threads,
             limit: None,
@@ -135,9 +135,12 @@ mod tests {
         let limit = Some(1024);
         assert_eq!(
             limits(limit, 10_000),
-            Ok(ConnectionLimits { clients: 889, strangers: 222, limit, ..all })
+            Ok(ConnectionLimits { clients: 889, unauthenticated: 222, limit, ..all })
         );
-        assert_eq!(limits(limit, 20), Ok(ConnectionLimits { clients: 20, strangers: 16, ..all }));
+        assert_eq!(
+            limits(limit, 20),
+            Ok(ConnectionLimits { clients: 20, unauthenticated: 16, ..all })
+        );
         assert_eq!(limits(Some(136), 20).map(|limits| limits.clients), Ok(1));
         let refusal = limits(Some(135), 20).unwrap_err();
         assert!(refusal.contains("is 135") && refusal.contains("needs 136"), "{refusal}");

@@ -1,6 +1,6 @@
 //! Client eviction. A client that sends huge requests or never reads its replies could fill the
-//! node's memory. So each client has a [`Charge`] that counts its bytes, and the node closes
-//! clients when their sum is above the limit.
+//! node's memory. So each client has a [`ClientReservation`] that counts its bytes, and the node
+//! closes clients when their sum is above the limit.
 //!
 //! Above `--max-client-memory`, the client with the most memory is closed first, then the next
 //! (Redis: `maxmemory-clients`). For this order, a client counts with all its values, shared or
@@ -34,7 +34,7 @@ use super::registry::{Clients, ConnectedClient, SharedReadTurns};
 const SMALL_BYTES: usize = 4 << 10;
 
 /// The memory that is counted for one client. Dropping it subtracts all of those bytes.
-pub struct Charge {
+pub struct ClientReservation {
     memory: Arc<ClientMemory>,
     client: Arc<ConnectedClient>,
     /// The bytes of the connection's buffers and of its small values.
@@ -63,11 +63,11 @@ struct HeldValues {
     unshared: usize,
 }
 
-impl Charge {
+impl ClientReservation {
     /// The charge of a client that holds no memory yet.
-    pub fn new(clients: &Clients, client: &Arc<ConnectedClient>) -> Charge {
+    pub fn new(clients: &Clients, client: &Arc<ConnectedClient>) -> ClientReservation {
         let memory = &clients.memory;
-        Charge {
+        ClientReservation {
             memory: Arc::clone(memory),
             client: Arc::clone(client),
             own: 0,
@@ -119,8 +119,9 @@ impl Charge {
         is_over
     }
 
-    /// Calls [`Charge::pause`] for a client that *rests*: it has all its replies, and the node
-    /// waits for its next bytes. If memory is tight, first frees the client's spare buffers.
+    /// Calls [`ClientReservation::pause`] for a client that *rests*: it has all its replies, and
+    /// the node waits for its next bytes. If memory is tight, first frees the client's spare
+    /// buffers.
     pub fn rest(&mut self, driver: &mut Connection) -> bool {
         if self.memory.is_tight() {
             driver.trim_buffers();
@@ -229,7 +230,7 @@ impl Charge {
     }
 }
 
-impl Drop for Charge {
+impl Drop for ClientReservation {
     fn drop(&mut self) {
         self.set_own(0);
         self.set_values(HeldValues::default());
@@ -452,9 +453,9 @@ mod tests {
         Value::from(vec![b'v'; bytes])
     }
 
-    fn client(clients: &Clients) -> (Arc<ConnectedClient>, Charge) {
+    fn client(clients: &Clients) -> (Arc<ConnectedClient>, ClientReservation) {
         let client = clients.enter(([127, 0, 0, 1], 1).into(), usize::MAX).unwrap();
-        let charge = Charge::new(clients, &client);
+        let charge = ClientReservation::new(clients, &client);
         (client, charge)
     }
 
@@ -503,7 +504,7 @@ mod tests {
                 (client, charge)
             })
             .collect();
-        let evicted = |all: &[(Arc<ConnectedClient>, Charge)]| -> Vec<usize> {
+        let evicted = |all: &[(Arc<ConnectedClient>, ClientReservation)]| -> Vec<usize> {
             let evicted = all.iter().filter(|(client, _)| client.is_evicted());
             evicted.map(|(client, _)| client.memory() / MIB).collect()
         };

@@ -32,7 +32,7 @@ pub struct Lingering {
 
 /// The state of a connection after a read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Lingers {
+pub enum LingerState {
     /// More bytes may be ready.
     Readable,
     /// No more bytes have come yet.
@@ -59,17 +59,17 @@ impl Lingering {
     }
 
     /// Reads once, and drops the bytes.
-    pub fn read_on(&mut self, stream: &mut impl Read) -> Lingers {
+    pub fn read_on(&mut self, stream: &mut impl Read) -> LingerState {
         match stream.read(&mut [0; READ_BYTES]) {
-            Ok(0) => Lingers::Over,
+            Ok(0) => LingerState::Over,
             Ok(len) => {
                 self.silent_until = Instant::now() + self.silence_max;
                 self.bytes_left = self.bytes_left.saturating_sub(len);
-                if self.bytes_left == 0 { Lingers::Over } else { Lingers::Readable }
+                if self.bytes_left == 0 { LingerState::Over } else { LingerState::Readable }
             }
-            Err(error) if error.kind() == ErrorKind::WouldBlock => Lingers::Silent,
-            Err(error) if error.kind() == ErrorKind::Interrupted => Lingers::Readable,
-            Err(_) => Lingers::Over,
+            Err(error) if error.kind() == ErrorKind::WouldBlock => LingerState::Silent,
+            Err(error) if error.kind() == ErrorKind::Interrupted => LingerState::Readable,
+            Err(_) => LingerState::Over,
         }
     }
 }
@@ -90,7 +90,7 @@ fn linger(mut stream: &TcpStream, mut lingering: Lingering) -> io::Result<()> {
             return Ok(());
         }
         stream.set_read_timeout(Some(left))?;
-        if lingering.read_on(&mut stream) == Lingers::Over {
+        if lingering.read_on(&mut stream) == LingerState::Over {
             return Ok(());
         }
     }
@@ -135,11 +135,11 @@ mod tests {
     fn a_client_that_never_ends_is_left_behind() {
         let mut lingering = Lingering::begin();
         let began = lingering.close_at();
-        assert_eq!(lingering.read_on(&mut io::repeat(b'x')), Lingers::Readable);
+        assert_eq!(lingering.read_on(&mut io::repeat(b'x')), LingerState::Readable);
         assert!(lingering.close_at() >= began && lingering.close_at() <= lingering.until);
         let reads = BYTES_MAX / READ_BYTES;
-        let ended = (0..reads).find(|_| lingering.read_on(&mut io::repeat(0)) == Lingers::Over);
+        let ended = (0..reads).find(|_| lingering.read_on(&mut io::repeat(0)) == LingerState::Over);
         assert!(ended.is_some());
-        assert_eq!(lingering.read_on(&mut io::empty()), Lingers::Over);
+        assert_eq!(lingering.read_on(&mut io::empty()), LingerState::Over);
     }
 }

@@ -13,8 +13,8 @@ use mio::Waker;
 use nodesync_client::tls::Tls;
 use nodesync_service::{Answer, Connection, Inbox, RequestHandle, RequestTag, Ticket};
 
-use super::counted::Counted;
-use super::memory::Held;
+use super::counted::CountGuard;
+use super::memory::SharedReservation;
 use crate::threading::mailbox::{Mail, Mailbox};
 
 /// The mailboxes of a node's event loops. New connections go to the loops round-robin.
@@ -27,7 +27,7 @@ pub struct Loops {
 pub type LoopMailbox = Mailbox<LoopMail, Waker>;
 
 /// Asks an event loop to close an unauthenticated connection.
-pub struct Eviction {
+pub struct CloseRequest {
     pub key: usize,
     /// The connection's number among the unauthenticated connections. The loop may have given `key`
     /// to another connection meanwhile.
@@ -45,7 +45,7 @@ pub struct NewConnection {
     /// The other end's address.
     pub address: SocketAddr,
     /// Counts the connection as long as it is open.
-    pub counted: Counted,
+    pub counted: CountGuard,
 }
 
 /// A client that moves from its own thread to an event loop, which can push messages at any time.
@@ -55,9 +55,9 @@ pub struct MovedClient {
     pub id: u64,
     pub driver: Connection,
     /// The connection's memory, counted here until the loop has accounted for it.
-    pub held: Held,
+    pub held: SharedReservation,
     /// True if the limits on unauthenticated connections still apply to it.
-    pub is_stranger: bool,
+    pub is_unauthenticated: bool,
     /// The request that the client's old thread still waits for. The answer follows in
     /// [`LoopMail::relayed`].
     pub request: Option<RequestHandle>,
@@ -71,7 +71,7 @@ pub struct LoopMail {
     /// Clients to close because of their memory: the key in the loop, and the client's id.
     pub evicted: Vec<(usize, u64)>,
     /// Unauthenticated connections to close.
-    pub evictions: Vec<Eviction>,
+    pub evictions: Vec<CloseRequest>,
     /// Clients to wake, for a push message or an event: the key in the loop, and the client's id.
     pub told: Vec<(usize, u64)>,
     /// Clients that move here from their own threads.

@@ -70,12 +70,12 @@ pub(super) struct UnreportedEvictions {
 
 /// Memory that clients share, such as a published message. It counts once, until this value is
 /// dropped.
-pub struct Held {
+pub struct SharedReservation {
     memory: Arc<ClientMemory>,
     bytes: AtomicUsize,
 }
 
-impl Held {
+impl SharedReservation {
     /// Changes the counted size.
     pub fn resize(&self, bytes: usize) {
         if self.bytes.load(Ordering::Relaxed) != bytes {
@@ -84,12 +84,12 @@ impl Held {
     }
 
     /// Counts further shared memory in the same [`ClientMemory`].
-    pub(super) fn hold_more(&self, bytes: usize) -> Held {
+    pub(super) fn hold_more(&self, bytes: usize) -> SharedReservation {
         self.memory.hold(bytes)
     }
 }
 
-impl Drop for Held {
+impl Drop for SharedReservation {
     fn drop(&mut self) {
         self.memory.shared.fetch_sub(*self.bytes.get_mut(), Ordering::Relaxed);
     }
@@ -162,9 +162,9 @@ impl ClientMemory {
     }
 
     /// Counts `bytes` that clients share and that are not a value of the store.
-    pub fn hold(self: &Arc<ClientMemory>, bytes: usize) -> Held {
+    pub fn hold(self: &Arc<ClientMemory>, bytes: usize) -> SharedReservation {
         self.exchange_shared(0, bytes);
-        Held { memory: Arc::clone(self), bytes: AtomicUsize::new(bytes) }
+        SharedReservation { memory: Arc::clone(self), bytes: AtomicUsize::new(bytes) }
     }
 
     /// Replaces `old` shared bytes by `new` ones in the count.

@@ -19,7 +19,7 @@
 //! | `eviction` | the memory of each client, and which clients are closed above the limit |
 //! | `descriptors` | how many connections the system allows |
 //! | `counted` | a guard that counts connections |
-//! | `strangers` | connections that have not authenticated yet |
+//! | `unauthenticated` | connections that have not authenticated yet |
 //! | `lingering` | closing a connection so that its last reply arrives |
 //! | `traffic` | the bytes from and to clients |
 
@@ -39,6 +39,6 @@ pub mod pops;
 pub mod pushes;
 mod read_turns;
 pub mod registry;
-pub mod strangers;
 mod traffic;
+pub mod unauthenticated;
 pub mod waits;

@@ -29,7 +29,7 @@ use nodesync_base::clock::{Clock, Now};
 use nodesync_base::types::{Key, NodeId, UnixTime};
 use nodesync_protocol::BlockingPop;
 use nodesync_service::{
-    Answer, BlockedId, Counts, Inbox, PopState, PopWork, Served, Ticket, WaitingPops,
+    Answer, BlockedId, ElementCounts, Inbox, PopState, PopWakeups, PopWork, Ticket, WaitingPops,
 };
 use nodesync_store::{Store, Writer};
 use parking_lot::Mutex;
@@ -54,7 +54,7 @@ pub struct BlockedClients {
 
 impl Inbox for BlockedClients {
     fn put(&self, ticket: Ticket, answer: Answer) -> bool {
-        let Served { woken, doubtful } =
+        let PopWakeups { woken, doubtful } =
             self.with(|table| table.answered(self.clock.now(), ticket, answer));
         woken.iter().for_each(|client| client.wake());
         if doubtful > 0 {
@@ -182,7 +182,7 @@ impl BlockedClients {
     }
 
     /// Takes the reports of other groups on the elements of their keys.
-    pub fn report_elements(&self, reports: Vec<(Key, Counts)>) {
+    pub fn report_elements(&self, reports: Vec<(Key, ElementCounts)>) {
         self.with(|table| table.report_elements(reports));
     }
 

@@ -1,7 +1,7 @@
 //! The queue of a client's push messages: pub/sub messages and others that answer no request.
 //!
-//! A slow receiver must not hold up the sender. So the sender makes one [`Said`] for all receivers,
-//! and adds it to the queue of each without waiting
+//! A slow receiver must not hold up the sender. So the sender makes one [`SharedPush`] for all
+//! receivers, and adds it to the queue of each without waiting
 //! ([`ConnectedClient::tell`](super::registry::ConnectedClient::tell)). The client's event loop
 //! writes the messages between two replies (`frontend/conn.rs`).
 //!
@@ -16,24 +16,24 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use nodesync_protocol::Push;
 use parking_lot::Mutex;
 
-use super::memory::{ClientMemory, Held};
+use super::memory::{ClientMemory, SharedReservation};
 
 /// An empty queue keeps capacity for this many messages. That capacity is not counted as memory.
 const KEPT_PLACES: usize = 64;
 
 /// A push message that any number of clients share. Its memory counts once for the node.
-pub struct Said {
+pub struct SharedPush {
     push: Push,
     /// The message's memory before it is encoded.
     first_bytes: usize,
-    held: Held,
+    held: SharedReservation,
 }
 
-impl Said {
+impl SharedPush {
     /// Creates a message that is not in any queue yet.
-    pub fn new(push: Push, memory: &Arc<ClientMemory>) -> Arc<Said> {
-        let first_bytes = size_of::<Said>() + push.own_bytes();
-        Arc::new(Said { push, first_bytes, held: memory.hold(first_bytes) })
+    pub fn new(push: Push, memory: &Arc<ClientMemory>) -> Arc<SharedPush> {
+        let first_bytes = size_of::<SharedPush>() + push.own_bytes();
+        Arc::new(SharedPush { push, first_bytes, held: memory.hold(first_bytes) })
     }
 }
 
@@ -49,19 +49,19 @@ pub struct Pushes {
 
 #[derive(Default)]
 struct PushQueue {
-    messages: VecDeque<Arc<Said>>,
+    messages: VecDeque<Arc<SharedPush>>,
     /// The sum of the messages' `first_bytes`.
     message_bytes: usize,
     /// The memory of the slots of `messages`. Each receiver has its own, also for shared messages.
-    slots: Option<Box<Held>>,
+    slots: Option<Box<SharedReservation>>,
 }
 
 impl PushQueue {
     fn slot_bytes(&self) -> usize {
-        self.messages.capacity().saturating_sub(KEPT_PLACES) * size_of::<Arc<Said>>()
+        self.messages.capacity().saturating_sub(KEPT_PLACES) * size_of::<Arc<SharedPush>>()
     }
 
-    fn push(&mut self, said: &Arc<Said>) {
+    fn push(&mut self, said: &Arc<SharedPush>) {
         self.messages.push_back(Arc::clone(said));
         self.message_bytes += said.first_bytes;
         if let bytes @ 1.. = self.slot_bytes() {
@@ -90,7 +90,7 @@ pub enum PushResult {
 
 impl Pushes {
     /// Adds a message, unless more than `bytes_max` would wait. A single message may always wait.
-    pub fn add(&self, said: &Arc<Said>, bytes_max: usize) -> PushResult {
+    pub fn add(&self, said: &Arc<SharedPush>, bytes_max: usize) -> PushResult {
         let mut waiting = self.waiting.lock();
         let bytes = self.bytes.load(Ordering::Relaxed) + said.push.len();
         if bytes > bytes_max && !waiting.messages.is_empty() {
@@ -114,7 +114,7 @@ impl Pushes {
                 return;
             }
             // The encoding stays while the message waits for slower clients.
-            said.held.resize(size_of::<Said>() + said.push.own_bytes());
+            said.held.resize(size_of::<SharedPush>() + said.push.own_bytes());
             let mut waiting = self.waiting.lock();
             waiting.pop();
             self.bytes.fetch_sub(said.push.len(), Ordering::Relaxed);
@@ -153,8 +153,8 @@ mod tests {
 
     use super::*;
 
-    fn said(memory: &Arc<ClientMemory>, text: &str) -> Arc<Said> {
-        Said::new(Push::new(Reply::text(text.to_owned())), memory)
+    fn said(memory: &Arc<ClientMemory>, text: &str) -> Arc<SharedPush> {
+        SharedPush::new(Push::new(Reply::text(text.to_owned())), memory)
     }
 
     #[test]
@@ -162,7 +162,7 @@ mod tests {
         let memory = Arc::new(ClientMemory::new(1 << 20, Writer::new().store()));
         let (one, other) = (Pushes::default(), Pushes::default());
         let (first, second) = (said(&memory, &"1".repeat(92)), said(&memory, &"2".repeat(92)));
-        let each = size_of::<Said>() + 92;
+        let each = size_of::<SharedPush>() + 92;
         assert_eq!(
             (one.add(&first, 150), one.add(&second, 150)),
             (PushResult::First, PushResult::TooMuch)

@@ -18,18 +18,18 @@ use std::time::Instant;
 
 use crossbeam_channel::Receiver;
 use nodesync_base::platform::sockets;
-use nodesync_protocol::{JobEnd, Profile, Reply, Unblocked};
+use nodesync_protocol::{JobEnd, Profile, Reply, UnblockMode};
 use nodesync_service::{CancelToken, Inbox, SearchEnd};
 use nodesync_store::Store;
 use parking_lot::Mutex;
 
 use super::backup_stream::BackupStream;
 use super::cluster_backup::ClusterBackup;
-use super::counted::Counted;
+use super::counted::CountGuard;
 use super::mailbox::LoopMailbox;
 use super::memory::ClientMemory;
 use super::pause::Pause;
-use super::pushes::{PushResult, Pushes, Said};
+use super::pushes::{PushResult, Pushes, SharedPush};
 use super::read_turns::ReadTurns;
 use super::traffic::{NetBytes, Traffic};
 
@@ -117,7 +117,7 @@ impl PublishedProfile {
 
 /// A backup whose length a thread is still measuring. It counts as a running backup meanwhile, even
 /// if its client leaves.
-pub type PendingBackup = Receiver<io::Result<(BackupStream, Counted)>>;
+pub type PendingBackup = Receiver<io::Result<(BackupStream, CountGuard)>>;
 
 /// The state of a client's backup.
 #[derive(Default)]
@@ -128,15 +128,15 @@ pub enum BackupState {
     /// The client waits for a snapshot.
     Wanted(PendingBackup),
     /// The client waits for the snapshots of all Raft groups.
-    AwaitingCluster(Box<ClusterBackup>, Counted),
+    AwaitingCluster(Box<ClusterBackup>, CountGuard),
     /// The client reads the snapshots of all Raft groups.
-    ReadingCluster(Box<ClusterBackup>, Counted),
+    ReadingCluster(Box<ClusterBackup>, CountGuard),
     /// The client reads this snapshot.
-    Open(Box<BackupStream>, Counted),
+    Open(Box<BackupStream>, CountGuard),
     /// The client waits for an RDB file.
     AwaitingRdb(PendingBackup),
     /// The client reads an RDB file.
-    ReadingRdb(Box<BackupStream>, Counted),
+    ReadingRdb(Box<BackupStream>, CountGuard),
     /// The client has received the last piece of an RDB file.
     RdbSent,
 }
@@ -162,7 +162,7 @@ pub enum Blocked {
     /// The client waits.
     Yes,
     /// CLIENT UNBLOCK has ended the wait, and the client has no reply yet.
-    Ended(Unblocked),
+    Ended(UnblockMode),
 }
 
 /// The part of a client's state that all threads share.
@@ -320,7 +320,7 @@ impl ConnectedClient {
 
     /// Queues a push message for the client. Never blocks. If more than `bytes_max` would wait,
     /// closes the client instead and returns false.
-    pub fn tell(&self, said: &Arc<Said>, bytes_max: usize) -> bool {
+    pub fn tell(&self, said: &Arc<SharedPush>, bytes_max: usize) -> bool {
         match self.pushes.add(said, bytes_max) {
             PushResult::First => {
                 // Without a loop, the client is about to move to one, see `set_place`.
@@ -428,13 +428,13 @@ impl Clients {
     }
 
     /// Counts a connection.
-    pub fn connect(&self) -> Counted {
-        Counted::new(&self.connections)
+    pub fn connect(&self) -> CountGuard {
+        CountGuard::new(&self.connections)
     }
 
     /// Counts a client that waits for an answer.
-    pub fn busy(&self) -> Counted {
-        Counted::new(&self.busy)
+    pub fn busy(&self) -> CountGuard {
+        CountGuard::new(&self.busy)
     }
 
     /// The number of clients that take a backup or a full copy.
@@ -443,18 +443,18 @@ impl Clients {
     }
 
     /// Counts a client that takes a backup. `None` if `max` clients do so already.
-    pub fn back_up(&self, max: usize) -> Option<Counted> {
-        Counted::up_to(max, &self.backups)
+    pub fn back_up(&self, max: usize) -> Option<CountGuard> {
+        CountGuard::up_to(max, &self.backups)
     }
 
     /// Counts a client that runs MIGRATE. `None` if `max` clients do so already.
-    pub fn migration(&self, max: usize) -> Option<Counted> {
-        Counted::up_to(max, &self.migrations)
+    pub fn migration(&self, max: usize) -> Option<CountGuard> {
+        CountGuard::up_to(max, &self.migrations)
     }
 
     /// Counts a thread that serves HTTP. `None` if `max` threads do so already.
-    pub fn web_thread(&self, max: usize) -> Option<Counted> {
-        Counted::up_to(max, &self.web_threads)
+    pub fn web_thread(&self, max: usize) -> Option<CountGuard> {
+        CountGuard::up_to(max, &self.web_threads)
     }
 
     /// True if no client waits for an answer.

@@ -5,8 +5,8 @@
 //!
 //! A directive that a node has as a flag, with the same name and meaning, needs no row. Neither
 //! does a directive that the tables of CONFIG SET have. A directive that can restrict access or
-//! load data must never be [`DirectiveRule::Unnecessary`]. `tests/processes/redis_conf` asks the
-//! real servers for their directives.
+//! load data must never be [`DirectiveRule::Unnecessary`].
+//! `tests/processes/compatibility/redis_conf` asks the real servers for their directives.
 
 use nodesync_protocol::Parameters;
 

@@ -1,8 +1,8 @@
 //! The state of one socket in an event loop (`loops.rs`).
 //!
 //! An event loop never blocks, so it must remember for each socket where to continue: the socket's
-//! [`Stage`] of life, and for a client the event that it [`Awaits`]. A client that is blocked on
-//! keys is *parked* in a smaller form, because thousands may wait for a long time.
+//! [`SocketStage`] of life, and for a client the event that it [`Awaits`]. A client that is blocked
+//! on keys is *parked* in a smaller form, because thousands may wait for a long time.
 
 use std::io::{self, ErrorKind, Write};
 use std::mem;
@@ -22,13 +22,13 @@ use super::connection::{
     Caller, STUCK_AFTER, UNREAD_TIMEOUT, WRITE_TIMEOUT, by_a_web_thread, by_the_pool, serve_peer,
     serve_web,
 };
-use crate::clients::counted::Counted;
-use crate::clients::eviction::Charge;
-use crate::clients::lingering::{Lingering, Lingers};
+use crate::clients::counted::CountGuard;
+use crate::clients::eviction::ClientReservation;
+use crate::clients::lingering::{LingerState, Lingering};
 use crate::clients::mailbox::NewConnection;
-use crate::clients::memory::{ClientMemory, Held};
+use crate::clients::memory::{ClientMemory, SharedReservation};
 use crate::clients::registry::{Clients, ConnectedClient};
-use crate::clients::strangers::Stranger;
+use crate::clients::unauthenticated::UnauthenticatedGuard;
 use crate::state::shared::Shared;
 
 /// From this much unsent output on, no push message is added: the client must read first.
@@ -47,19 +47,19 @@ pub struct Conn {
     pub stream: TcpStream,
     pub tls: Option<Tls>,
     pub address: SocketAddr,
-    pub counted: Counted,
+    pub counted: CountGuard,
     /// True if there may be bytes to read.
     pub is_readable: bool,
     /// True if the other end has closed its direction or the whole connection. After the last byte
     /// is read, the connection ends.
     pub has_hung_up: bool,
-    pub stage: Stage,
-    /// Set until the connection has authenticated or shown its kind (`clients/strangers.rs`).
-    pub stranger: Option<Stranger>,
+    pub stage: SocketStage,
+    /// Set until the connection has authenticated or shown its kind (`clients/unauthenticated.rs`).
+    pub login_guard: Option<UnauthenticatedGuard>,
 }
 
 /// The stages of a connection's life.
-pub enum Stage {
+pub enum SocketStage {
     /// The first byte, which tells a peer from a client, has not come yet. If there is a deadline,
     /// the byte must come by then.
     New(Option<Instant>),
@@ -74,14 +74,14 @@ pub enum Stage {
 pub struct ConnClient {
     pub client: Arc<ConnectedClient>,
     pub driver: Connection,
-    pub charge: Charge,
+    pub charge: ClientReservation,
     pub awaits: Awaits,
     /// How the loop treats replies that the client does not read.
     pub unread: Unread,
     /// Drops the client's input while its last replies are written.
     pub lingering: Lingering,
     /// Counts the client as busy from its first command to its last reply.
-    pub busy: Option<Counted>,
+    pub busy: Option<CountGuard>,
     /// The number of the client's requests to the Raft core that have no answer yet.
     pub requests: usize,
     /// True if the input has ended while batches of commands were in flight. The client gets their
@@ -96,7 +96,7 @@ pub struct ParkedClient {
     client: Arc<ConnectedClient>,
     driver: ParkedConnection,
     pub until: Option<Instant>,
-    held: Held,
+    held: SharedReservation,
 }
 
 /// How the loop treats replies that a client does not read.
@@ -155,12 +155,12 @@ impl Conn {
         stream: TcpStream,
         tls: Option<Tls>,
         address: SocketAddr,
-        counted: Counted,
+        counted: CountGuard,
         until: Option<Instant>,
     ) -> Conn {
         let (is_readable, has_hung_up) = (false, false);
-        let stage = Stage::New(until);
-        Conn { stream, tls, address, counted, is_readable, has_hung_up, stage, stranger: None }
+        let stage = SocketStage::New(until);
+        Conn { stream, tls, address, counted, is_readable, has_hung_up, stage, login_guard: None }
     }
 
     /// Records a readiness event of the socket. True if the stream has ended, in one direction or
@@ -177,13 +177,13 @@ impl Conn {
     /// This asks the socket directly: a busy loop may get the popped element before the hang-up
     /// event, and a reply to a closed socket would lose that element.
     pub fn has_left_while_blocked(&self) -> bool {
-        matches!(&self.stage, Stage::Client(client) if client.driver.is_blocked_on_keys())
+        matches!(&self.stage, SocketStage::Client(client) if client.driver.is_blocked_on_keys())
             && sockets::has_hung_up(&self.stream)
     }
 
     /// Parks a client that awaits an element, unless it has other work too.
     pub fn park(&mut self, memory: &Arc<ClientMemory>) {
-        let Stage::Client(client) = &mut self.stage else { return };
+        let SocketStage::Client(client) = &mut self.stage else { return };
         let (Awaits::Element(until), 0) = (&client.awaits, client.requests) else { return };
         let Some(driver) = client.driver.park() else { return };
         // A parked client consists of a dozen short blocks, and the allocator rounds each of them
@@ -193,19 +193,20 @@ impl Conn {
         let parked =
             ParkedClient { client: Arc::clone(&client), driver, until, held: memory.hold(0) };
         // Free the client's former memory reservation first, and only then make the new one.
-        self.stage = Stage::New(None);
+        self.stage = SocketStage::New(None);
         parked.held.resize(bytes);
         client.set_memory(bytes);
-        self.stage = Stage::Parked(Box::new(parked));
+        self.stage = SocketStage::Parked(Box::new(parked));
     }
 
-    /// Makes a parked client a [`Stage::Client`] again.
+    /// Makes a parked client a [`SocketStage::Client`] again.
     #[inline]
     pub fn unpark(&mut self, clients: &Clients) {
-        if matches!(self.stage, Stage::Parked(_))
-            && let Stage::Parked(parked) = mem::replace(&mut self.stage, Stage::New(None))
+        if matches!(self.stage, SocketStage::Parked(_))
+            && let SocketStage::Parked(parked) =
+                mem::replace(&mut self.stage, SocketStage::New(None))
         {
-            self.stage = Stage::Client(parked.unpark(clients));
+            self.stage = SocketStage::Client(parked.unpark(clients));
         }
     }
 
@@ -213,7 +214,7 @@ impl Conn {
     /// another client.
     #[inline]
     pub fn unpark_if(&mut self, id: u64, clients: &Clients) {
-        if matches!(&self.stage, Stage::Parked(parked) if parked.client.id == id) {
+        if matches!(&self.stage, SocketStage::Parked(parked) if parked.client.id == id) {
             self.unpark(clients);
         }
     }
@@ -221,10 +222,10 @@ impl Conn {
     /// The deadline after which this connection is closed, if it has one.
     pub fn close_at(&self) -> Option<Instant> {
         match &self.stage {
-            Stage::New(until) => *until,
-            Stage::Lingering(lingering) => Some(lingering.close_at()),
-            Stage::Parked(_) => None,
-            Stage::Client(client) => match client.awaits {
+            SocketStage::New(until) => *until,
+            SocketStage::Lingering(lingering) => Some(lingering.close_at()),
+            SocketStage::Parked(_) => None,
+            SocketStage::Client(client) => match client.awaits {
                 Awaits::Writable { since, .. } | Awaits::BytesOrWritable { since } => {
                     Some(since + WRITE_TIMEOUT)
                 }
@@ -239,7 +240,7 @@ impl Conn {
     /// client is blocked in a write, because its input has filled the system's buffers. `bytes_max`
     /// is the most unread output that the node keeps.
     pub fn is_stuck(&mut self, now: Instant, bytes_max: usize) -> bool {
-        let Stage::Client(client) = &mut self.stage else { return false };
+        let SocketStage::Client(client) = &mut self.stage else { return false };
         let Awaits::Writable { since, is_closing: false } = client.awaits else {
             return false;
         };
@@ -258,10 +259,10 @@ impl Conn {
     }
 
     /// Reads from a closing connection and drops the bytes.
-    pub fn linger_on(&mut self) -> Lingers {
+    pub fn linger_on(&mut self) -> LingerState {
         match &mut self.stage {
-            Stage::Lingering(lingering) => lingering.read_on(&mut self.stream),
-            _ => Lingers::Over,
+            SocketStage::Lingering(lingering) => lingering.read_on(&mut self.stream),
+            _ => LingerState::Over,
         }
     }
 
@@ -299,7 +300,7 @@ impl ParkedClient {
 impl ConnClient {
     /// A client that has just been admitted.
     pub fn new(clients: &Clients, client: Arc<ConnectedClient>, driver: Connection) -> ConnClient {
-        let charge = Charge::new(clients, &client);
+        let charge = ClientReservation::new(clients, &client);
         let lingering = Lingering::begin();
         let (awaits, unread) = (Awaits::Bytes, Unread::Block);
         ConnClient {

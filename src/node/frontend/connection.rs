@@ -19,13 +19,13 @@ use super::view::{ClientView, TurnTime};
 use crate::clients::lingering::close_gently;
 use crate::clients::mailbox::NewConnection;
 use crate::clients::registry::{ConnectedClient, UNIX_PEER};
-use crate::clients::strangers::Place;
+use crate::clients::unauthenticated::ConnectionHandle;
 use crate::config::Http;
 use crate::peers::receiver;
 use crate::state::admission::{audit_handshake, is_at_sentinel_port};
 use crate::state::shared::Shared;
 use crate::state::threads::PanicWatch;
-use crate::web::{self, Timed};
+use crate::web::{self, DeadlineSocket};
 
 /// A client is closed if it has taken no byte of its replies for this long and sends nothing.
 pub const WRITE_TIMEOUT: Duration = Duration::from_secs(60);
@@ -96,9 +96,9 @@ pub fn by_a_web_thread(
 pub fn serve_peer(shared: &Shared, stream: TcpStream, tls: Option<Tls>, address: SocketAddr) {
     let stream = Arc::new(stream);
     let _registered = shared.stop.register(&stream);
-    let place = Place::Socket { stream: Arc::downgrade(&stream), tell: false };
-    let stranger = shared.connections.await_login(Instant::now(), address.ip(), place);
-    receiver::serve(shared, (&stream, tls), address, stranger);
+    let place = ConnectionHandle::Socket { stream: Arc::downgrade(&stream), tell: false };
+    let login_guard = shared.connections.await_login(Instant::now(), address.ip(), place);
+    receiver::serve(shared, (&stream, tls), address, login_guard);
 }
 
 /// Serves a browser or a scraper until its stream ends.
@@ -134,8 +134,13 @@ pub fn serve_own_web(
     let _registered = shared.stop.register(&stream);
     let waiting = web::waiting(shared, &stream, address.ip());
     // The first byte and the TLS handshake must come in time.
-    let Ok(1..) = look::<Timed<'_>>(shared, &Timed::new(&stream), &mut tls, address, &mut [0])
-    else {
+    let Ok(1..) = look::<DeadlineSocket<'_>>(
+        shared,
+        &DeadlineSocket::new(&stream),
+        &mut tls,
+        address,
+        &mut [0],
+    ) else {
         return;
     };
     if let Some(objection) = objection_to_client(shared, tls.as_ref()) {
@@ -274,7 +279,7 @@ fn is_http(bytes: &[u8]) -> bool {
 /// Removes a client that has left from the registry, and ends its subscriptions.
 pub fn leave(shared: &Shared, client: &Arc<ConnectedClient>, driver: &mut Connection) {
     driver.leave(&ClientView { shared, client, turn: TurnTime::begin(shared) });
-    let listening = driver.last_listening();
+    let listening = driver.unsubscribe_all_change();
     shared.pubsub.listen(client, &listening, &shared.clients.memory);
     if listening.ends_tracking {
         shared.core.caches.track(client, None, None);

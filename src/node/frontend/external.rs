@@ -56,7 +56,7 @@ impl ExternalFrontEnd {
     /// Admits a client that the task of `waker` serves. `None` if there are too many clients.
     pub fn admit(self, address: SocketAddr, waker: Waker) -> Option<ExternalClient> {
         let ExternalFrontEnd { shared, batcher } = self;
-        let client = shared.clients.enter(address, shared.places())?;
+        let client = shared.clients.enter(address, shared.client_slots())?;
         client.set_task(waker.clone());
         let driver = new_driver(&shared, &client, false, None);
         let mailbox = Arc::new(ClientMailbox::new(waker));

@@ -16,7 +16,7 @@ use super::connection::{by_a_web_thread, by_the_pool, serve_own_web, speaks_firs
 use super::threads;
 use crate::clients::descriptors::RESERVED;
 use crate::clients::mailbox::NewConnection;
-use crate::clients::strangers::TOO_MANY_CLIENTS;
+use crate::clients::unauthenticated::TOO_MANY_CLIENTS;
 use crate::config::Io;
 use crate::state::shared::Shared;
 
@@ -50,7 +50,7 @@ pub fn unbound() -> io::Result<TcpListener> {
 }
 
 /// A function that gives a new connection to its front end.
-pub type Hand = fn(&Arc<Shared>, TcpStream, SocketAddr) -> io::Result<()>;
+pub type HandOver = fn(&Arc<Shared>, TcpStream, SocketAddr) -> io::Result<()>;
 
 /// A listening socket.
 pub trait Listener {
@@ -65,7 +65,7 @@ impl Listener for TcpListener {
 }
 
 /// Accepts until the node ends.
-pub fn run(shared: &Arc<Shared>, listener: &dyn Listener, hand: Hand) {
+pub fn run(shared: &Arc<Shared>, listener: &dyn Listener, hand: HandOver) {
     while !shared.stop.is_set() {
         match listener.accept() {
             // This connection only wakes the thread, or it came too late.
@@ -95,8 +95,9 @@ fn is_about_one_connection(kind: ErrorKind) -> bool {
 }
 
 /// Gives a new connection to its front end, or refuses it.
-fn admit(shared: &Arc<Shared>, stream: TcpStream, address: SocketAddr, hand: Hand) {
-    let free_places = (shared.places() + RESERVED).saturating_sub(shared.clients.connections());
+fn admit(shared: &Arc<Shared>, stream: TcpStream, address: SocketAddr, hand: HandOver) {
+    let free_places =
+        (shared.client_slots() + RESERVED).saturating_sub(shared.clients.connections());
     // This may be a peer, and peers must always get in: close an unauthenticated connection for it.
     if free_places <= RESERVED / 2 {
         shared.connections.evict_for_a_peer();

@@ -39,10 +39,10 @@ use nodesync_service::{
 };
 use slab::Slab;
 
-use super::conn::{Awaits, Conn, Stage};
+use super::conn::{Awaits, Conn, SocketStage};
 use super::view::{ClientView, TurnTime};
-use super::watched::Watched;
-use crate::clients::lingering::Lingers;
+use super::watched::DeadlineChecks;
+use crate::clients::lingering::LingerState;
 use crate::clients::mailbox::{LoopMail, LoopMailbox};
 use crate::state::shared::Shared;
 use crate::threading::mailbox::Mail;
@@ -102,7 +102,7 @@ impl PollLoop {
             answered: Vec::new(),
             unasked_bytes: 0,
             gathering: Gathering::default(),
-            watched: Watched::new(),
+            watched: DeadlineChecks::new(),
             turn: TurnTime::begin(shared),
         };
         let mut events = Events::with_capacity(EVENTS);
@@ -161,7 +161,7 @@ struct ServingLoop<'a> {
     /// An upper bound of the long input that connections have taken since the core was last asked.
     unasked_bytes: usize,
     gathering: Gathering,
-    watched: Watched,
+    watched: DeadlineChecks,
     turn: TurnTime,
 }
 
@@ -242,7 +242,7 @@ impl ServingLoop<'_> {
     /// Frees the buffers that clients have kept because they became idle before memory was tight.
     fn trim_idle(&mut self) {
         for (_, conn) in &mut self.conns {
-            if let Stage::Client(client) = &mut conn.stage
+            if let SocketStage::Client(client) = &mut conn.stage
                 && matches!(client.awaits, Awaits::Bytes)
             {
                 client.charge.rest(&mut client.driver);
@@ -253,8 +253,8 @@ impl ServingLoop<'_> {
     /// Takes the answer to a request that was in flight when its client moved here from a thread.
     fn take_relayed(&mut self, id: u64, tag: RequestTag, mut answer: Answer) {
         let is_client = |conn: &Conn| match &conn.stage {
-            Stage::Client(client) => client.client.id == id,
-            Stage::New(_) | Stage::Parked(_) | Stage::Lingering(_) => false,
+            SocketStage::Client(client) => client.client.id == id,
+            SocketStage::New(_) | SocketStage::Parked(_) | SocketStage::Lingering(_) => false,
         };
         if let Some((key, _)) = self.conns.iter().find(|(_, conn)| is_client(conn)) {
             self.complete(key, tag, answer.for_one_client());
@@ -266,7 +266,7 @@ impl ServingLoop<'_> {
     fn tell(&mut self, key: usize, id: u64) {
         let Some(conn) = self.conns.get_mut(key) else { return };
         conn.unpark_if(id, &self.shared.clients);
-        let Stage::Client(client) = &mut conn.stage else { return };
+        let SocketStage::Client(client) = &mut conn.stage else { return };
         match client.awaits {
             _ if client.client.id != id => {}
             Awaits::Bytes | Awaits::Runs | Awaits::Event(_) | Awaits::Element(_) => {
@@ -294,7 +294,7 @@ impl ServingLoop<'_> {
         let Some(conn) = self.conns.get_mut(key) else { return };
         let has_ended = conn.note(event);
         match &conn.stage {
-            Stage::Client(client) => match client.awaits {
+            SocketStage::Client(client) => match client.awaits {
                 Awaits::Writable { is_closing, .. } if has_ended || event.is_writable() => {
                     self.write_on(key, is_closing);
                 }
@@ -314,9 +314,11 @@ impl ServingLoop<'_> {
                 // Any other client reads later: `is_readable` remembers this edge.
                 _ => {}
             },
-            Stage::Parked(_) if has_ended => self.remove(key),
-            Stage::New(_) | Stage::Lingering(_) if conn.is_readable => self.ready.push(key),
-            Stage::New(_) | Stage::Parked(_) | Stage::Lingering(_) => {}
+            SocketStage::Parked(_) if has_ended => self.remove(key),
+            SocketStage::New(_) | SocketStage::Lingering(_) if conn.is_readable => {
+                self.ready.push(key)
+            }
+            SocketStage::New(_) | SocketStage::Parked(_) | SocketStage::Lingering(_) => {}
         }
     }
 
@@ -330,17 +332,17 @@ impl ServingLoop<'_> {
         for key in ready.drain(..) {
             let Some(conn) = self.conns.get_mut(key) else { continue };
             match &conn.stage {
-                Stage::New(_) => self.identify(registry, key),
-                Stage::Client(client) => match client.awaits {
+                SocketStage::New(_) => self.identify(registry, key),
+                SocketStage::Client(client) => match client.awaits {
                     Awaits::Turn => self.resume_in_phase(key),
                     Awaits::Writable { is_closing: true, .. } => self.drop_input(key),
                     _ => self.read(registry, key),
                 },
-                Stage::Parked(_) => {}
-                Stage::Lingering(_) => match conn.linger_on() {
-                    Lingers::Readable => self.ready.push(key),
-                    Lingers::Silent => {}
-                    Lingers::Over => self.remove(key),
+                SocketStage::Parked(_) => {}
+                SocketStage::Lingering(_) => match conn.linger_on() {
+                    LingerState::Readable => self.ready.push(key),
+                    LingerState::Silent => {}
+                    LingerState::Over => self.remove(key),
                 },
             }
         }
@@ -379,7 +381,7 @@ impl ServingLoop<'_> {
     /// Reads once from a client, if the client waits for bytes.
     fn read(&mut self, registry: &Registry, key: usize) {
         let Some(conn) = self.conns.get_mut(key) else { return };
-        let Stage::Client(client) = &mut conn.stage else { return };
+        let SocketStage::Client(client) = &mut conn.stage else { return };
         let Some(len_max) = client.read_len_max() else { return };
         let awaits_runs = matches!(client.awaits, Awaits::Runs);
         let space = client.driver.space();
@@ -425,7 +427,7 @@ impl ServingLoop<'_> {
     /// client has unwritten replies.
     fn run_long_input(&mut self, registry: &Registry, key: usize, is_blocked: bool) {
         let Some(conn) = self.conns.get_mut(key) else { return };
-        let Stage::Client(client) = &mut conn.stage else { return };
+        let SocketStage::Client(client) = &mut conn.stage else { return };
         self.unasked_bytes += client.driver.input_len();
         // Count the buffer at once: the client may keep it through a wait for memory or for an
         // answer.
@@ -476,13 +478,13 @@ impl ServingLoop<'_> {
         let (coalescer, id) = (&self.shared.coalescer, self.client(key));
         loop {
             let conn = self.conns.get_mut(key)?;
-            let Stage::Client(client) = &mut conn.stage else { return None };
+            let SocketStage::Client(client) = &mut conn.stage else { return None };
             let view = ClientView { shared: self.shared, client: &client.client, turn: self.turn };
             let next = client.driver.next_overlapping(&view, &|| coalescer.lock(), id);
             // Do this before anything that waits: an unauthenticated connection may be closed at
             // any time.
-            if conn.stranger.is_some() && client.driver.profile().is_authenticated {
-                conn.stranger = None;
+            if conn.login_guard.is_some() && client.driver.profile().is_authenticated {
+                conn.login_guard = None;
             }
             let is_cancellable = client.driver.profile().cancels_on_close;
             match next {
@@ -551,7 +553,7 @@ impl ServingLoop<'_> {
     /// Lets a client wait for its requests in flight.
     fn await_answers(&mut self, key: usize) {
         let Some(conn) = self.conns.get_mut(key) else { return };
-        let Stage::Client(client) = &mut conn.stage else { return };
+        let SocketStage::Client(client) = &mut conn.stage else { return };
         if client.driver.in_flight() == InFlight::Exclusive {
             return client.awaits = Awaits::Answer;
         }
@@ -569,14 +571,14 @@ impl ServingLoop<'_> {
     /// Lets a client wait for an element of the keys that it is blocked on.
     fn await_element(&mut self, key: usize, until: Option<Now>) {
         let Some(conn) = self.conns.get_mut(key) else { return };
-        let Stage::Client(client) = &mut conn.stage else { return };
+        let SocketStage::Client(client) = &mut conn.stage else { return };
         client.publish(self.turn.instant);
         // A stop does not wait for a blocked client.
         client.busy = None;
         let until = until.map(|until| self.shared.clock.instant(until));
         client.awaits = Awaits::Element(until);
         conn.park(&self.shared.clients.memory);
-        if let Stage::Client(client) = &mut conn.stage {
+        if let SocketStage::Client(client) = &mut conn.stage {
             client.charge.pause(&mut client.driver, false);
         }
         until.iter().for_each(|until| self.watched.watch_until(key, *until));
@@ -597,8 +599,8 @@ impl ServingLoop<'_> {
     /// Brings the keys that these clients are about to read into the processor's cache.
     fn prefetch(&self, clients: impl Iterator<Item = usize>) {
         let reads = clients.filter_map(|key| match &self.conns.get(key)?.stage {
-            Stage::Client(client) => client.driver.short_reads(),
-            Stage::New(_) | Stage::Parked(_) | Stage::Lingering(_) => None,
+            SocketStage::Client(client) => client.driver.short_reads(),
+            SocketStage::New(_) | SocketStage::Parked(_) | SocketStage::Lingering(_) => None,
         });
         self.shared.store.prefetcher().prefetch_commands(reads);
     }
@@ -606,7 +608,7 @@ impl ServingLoop<'_> {
     /// Gives a client an answer. [`run_filled`](Self::run_filled) must follow.
     fn complete(&mut self, key: usize, tag: RequestTag, answer: ClientAnswer<'_>) {
         let Some(conn) = self.conns.get_mut(key) else { return };
-        let Stage::Client(client) = &mut conn.stage else { return };
+        let SocketStage::Client(client) = &mut conn.stage else { return };
         let view = ClientView { shared: self.shared, client: &client.client, turn: self.turn };
         client.requests -= 1;
         client.driver.complete_tagged(&view, tag, answer);
@@ -637,14 +639,14 @@ impl ServingLoop<'_> {
                 self.resume(key);
                 continue;
             }
-            if let Stage::Parked(parked) = &conn.stage {
+            if let SocketStage::Parked(parked) = &conn.stage {
                 match parked.until {
                     Some(until) if until <= now => conn.unpark(&self.shared.clients),
                     Some(until) => self.watched.watch_until(key, until),
                     None => {}
                 }
             }
-            if let Stage::Client(client) = &conn.stage {
+            if let SocketStage::Client(client) = &conn.stage {
                 let until = match client.awaits {
                     Awaits::Event(until) | Awaits::Delay(until) | Awaits::BytesUntil(until) => {
                         Some(until)

@@ -31,13 +31,15 @@ use super::connection::{
     Caller, FIRST_BYTE_TIMEOUT, STUCK_AFTER, caller, leave, shake_hands, speaks_first,
 };
 use super::view::{ClientView, TurnTime};
-use crate::clients::eviction::Charge;
+use crate::clients::eviction::ClientReservation;
 use crate::clients::lingering::close_gently;
 use crate::clients::mailbox::{MovedClient, NewConnection};
 use crate::clients::registry::ConnectedClient;
-use crate::clients::strangers::{Place, Stranger, TOO_MANY_CLIENTS};
+use crate::clients::unauthenticated::{ConnectionHandle, TOO_MANY_CLIENTS, UnauthenticatedGuard};
 use crate::peers::receiver;
-use crate::state::admission::{admit, certified_names, is_certified, is_crowded, is_strange};
+use crate::state::admission::{
+    admit, certified_names, is_certified, is_crowded, starts_unauthenticated,
+};
 use crate::state::shared::Shared;
 use crate::threading::waiter::Waiter;
 use crate::web;
@@ -59,24 +61,24 @@ pub fn serve(shared: &Shared, stream: TcpStream, mut tls: Option<Tls>, address: 
     if is_crowded(shared) {
         let _ = stream.set_read_timeout(Some(FIRST_BYTE_TIMEOUT));
     }
-    let place = |tell| Place::Socket { stream: Arc::downgrade(&socket), tell };
-    let take_in = |tell| shared.connections.await_login(Instant::now(), address.ip(), place(tell));
-    let mut stranger = is_strange(shared).then(|| take_in(speaks_first(shared)));
+    let place = |tell| ConnectionHandle::Socket { stream: Arc::downgrade(&socket), tell };
+    let register = |tell| shared.connections.await_login(Instant::now(), address.ip(), place(tell));
+    let mut login_guard = starts_unauthenticated(shared).then(|| register(speaks_first(shared)));
     // A handshake must end in time, also on a node without a password.
-    let limit = || stranger.is_none().then(|| take_in(false));
+    let limit = || login_guard.is_none().then(|| register(false));
     let shaken = shake_hands(shared, stream, &mut tls, address, limit);
     if is_certified(shared, tls.as_ref()) {
-        stranger = None;
+        login_guard = None;
     }
     let Some(caller) = greet(shared, stream, &mut tls, address, shaken) else { return };
     match caller {
         Caller::Client => {}
         Caller::Peer => {
-            drop(stranger);
-            return receiver::serve(shared, (stream, tls), address, take_in(false));
+            drop(login_guard);
+            return receiver::serve(shared, (stream, tls), address, register(false));
         }
         Caller::Web => {
-            drop(stranger);
+            drop(login_guard);
             return web::serve(shared, &socket, tls, address);
         }
     }
@@ -87,24 +89,32 @@ pub fn serve(shared: &Shared, stream: TcpStream, mut tls: Option<Tls>, address: 
         let _ = close_gently(&socket);
         return;
     };
-    match &stranger {
-        Some(stranger) if !driver.profile().is_authenticated => {
-            stranger.set_is_client(true);
-            stranger.set_tell(wire.tls.is_none());
+    match &login_guard {
+        Some(login_guard) if !driver.profile().is_authenticated => {
+            login_guard.set_is_client(true);
+            login_guard.set_tell(wire.tls.is_none());
         }
-        _ => stranger = None,
+        _ => login_guard = None,
     }
     client.set_thread(Arc::downgrade(&socket));
-    let charge = Charge::new(&shared.clients, &client);
+    let charge = ClientReservation::new(&shared.clients, &client);
     let (client, waiter) = (&client, Arc::<Waiter>::default());
     let inbox = Arc::new(SharedInbox(Arc::clone(&waiter) as Arc<dyn Inbox>));
-    let mut thread =
-        ClientThread { shared, client, driver, charge, waiter, inbox, in_flight: None, stranger };
+    let mut thread = ClientThread {
+        shared,
+        client,
+        driver,
+        charge,
+        waiter,
+        inbox,
+        in_flight: None,
+        login_guard,
+    };
     let ready = stream.set_read_timeout(None);
     let ready = ready.and_then(|()| stream.set_write_timeout(Some(STUCK_AFTER)));
     let ended = match ready.and_then(|()| thread.run(&mut wire)) {
-        Ok(Ended::Closed) => Ok(()),
-        Ok(Ended::NeedsLoop) => return thread.move_to_a_loop(&socket, tls),
+        Ok(ThreadExit::Closed) => Ok(()),
+        Ok(ThreadExit::NeedsLoop) => return thread.move_to_a_loop(&socket, tls),
         // Only a write can block here, because a read has no time limit.
         Err(error) if error.kind() == ErrorKind::WouldBlock => {
             return thread.move_to_a_loop(&socket, tls);
@@ -112,15 +122,15 @@ pub fn serve(shared: &Shared, stream: TcpStream, mut tls: Option<Tls>, address: 
         Err(error) => Err(error),
     };
     leave(shared, client, &mut thread.driver);
-    let ClientThread { driver, charge, stranger, .. } = thread;
+    let ClientThread { driver, charge, login_guard, .. } = thread;
     // The client may take a while to see the end. Free its memory before that.
     drop((driver, charge));
-    stranger.iter().for_each(|stranger| stranger.set_is_client(false));
+    login_guard.iter().for_each(|login_guard| login_guard.set_is_client(false));
     wire.end();
     if let Err(error) = ended.and_then(|()| close_gently(&socket)) {
         log::debug!(target: "NodeSync", "Client {address}: {error}");
     }
-    drop(stranger);
+    drop(login_guard);
 }
 
 /// Waits for the first bytes, and detects by them the kind of the connection. `None` if the
@@ -155,7 +165,7 @@ fn is_readable(socket: &TcpStream) -> bool {
 }
 
 /// Why a thread no longer serves a client.
-enum Ended {
+enum ThreadExit {
     /// The connection is closed.
     Closed,
     /// The client subscribes to channels, blocks on keys or overlaps its requests.
@@ -167,7 +177,7 @@ struct ClientThread<'a> {
     shared: &'a Shared,
     client: &'a Arc<ConnectedClient>,
     driver: Connection,
-    charge: Charge,
+    charge: ClientReservation,
     waiter: Arc<Waiter>,
     /// The waiter, wrapped so that the connection sees refused commands in its answers, as it does
     /// in an event loop.
@@ -175,18 +185,18 @@ struct ClientThread<'a> {
     /// The request that is in flight when the client moves to an event loop, and its deadline.
     in_flight: Option<(RequestHandle, Now)>,
     /// Set until the client has authenticated.
-    stranger: Option<Stranger>,
+    login_guard: Option<UnauthenticatedGuard>,
 }
 
 impl ClientThread<'_> {
-    fn run(&mut self, wire: &mut Wire<'_, TcpStream>) -> io::Result<Ended> {
+    fn run(&mut self, wire: &mut Wire<'_, TcpStream>) -> io::Result<ThreadExit> {
         loop {
-            let Some(len_max) = self.await_turn() else { return Ok(Ended::Closed) };
+            let Some(len_max) = self.await_turn() else { return Ok(ThreadExit::Closed) };
             let space = self.driver.space();
             let len_max = len_max.min(space.len());
             let len = match wire.read(&mut space[..len_max]) {
                 Ok(0) if self.driver.end_input() => 0,
-                Ok(0) => return Ok(Ended::Closed),
+                Ok(0) => return Ok(ThreadExit::Closed),
                 Ok(len) => len,
                 Err(error) if error.kind() == ErrorKind::Interrupted => continue,
                 Err(error) => return Err(error),
@@ -212,7 +222,7 @@ impl ClientThread<'_> {
             // Push messages may also wait because another client redirects its invalidations to
             // this client.
             if self.driver.listens() || self.client.pushes.are_waiting() {
-                return Ok(Ended::NeedsLoop);
+                return Ok(ThreadExit::NeedsLoop);
             }
         }
     }
@@ -232,13 +242,13 @@ impl ClientThread<'_> {
     /// yet.
     fn move_to_a_loop(self, socket: &TcpStream, tls: Option<Tls>) {
         let ClientThread {
-            shared, client, mut driver, charge, stranger, waiter, in_flight, ..
+            shared, client, mut driver, charge, login_guard, waiter, in_flight, ..
         } = self;
-        let is_stranger = stranger.is_some();
+        let is_unauthenticated = login_guard.is_some();
         // The loop makes its own memory reservation, and registers an unauthenticated connection
         // again.
         let held = shared.clients.memory.hold(driver.own_bytes());
-        drop((charge, stranger));
+        drop((charge, login_guard));
         let stream = socket.try_clone().and_then(|stream| {
             stream.set_nonblocking(true)?;
             Ok(stream)
@@ -249,8 +259,14 @@ impl ClientThread<'_> {
             Ok(stream) => {
                 let (address, counted) = (client.address, shared.clients.connect());
                 let connection = NewConnection { stream, tls, address, counted };
-                let moved =
-                    MovedClient { connection, id: client.id, driver, held, is_stranger, request };
+                let moved = MovedClient {
+                    connection,
+                    id: client.id,
+                    driver,
+                    held,
+                    is_unauthenticated,
+                    request,
+                };
                 Some(shared.loops.adopt(moved))
             }
             Err(error) => {
@@ -268,13 +284,13 @@ impl ClientThread<'_> {
     }
 
     /// Executes all commands that have arrived. Returns `None` if the thread should read on.
-    fn execute(&mut self, wire: &mut Wire<'_, TcpStream>) -> io::Result<Option<Ended>> {
+    fn execute(&mut self, wire: &mut Wire<'_, TcpStream>) -> io::Result<Option<ThreadExit>> {
         let turn = TurnTime::begin(self.shared);
         let mut view = ClientView { shared: self.shared, client: self.client, turn };
         loop {
             let next = self.driver.next(&view);
-            if self.stranger.is_some() && self.driver.profile().is_authenticated {
-                self.stranger = None;
+            if self.login_guard.is_some() && self.driver.profile().is_authenticated {
+                self.login_guard = None;
             }
             if self.driver.profile().cancels_on_close {
                 self.client.watch_socket(wire.socket)?;
@@ -284,11 +300,11 @@ impl ClientThread<'_> {
                     self.driver.rest(&view);
                     return Ok(None);
                 }
-                Next::Close => return Ok(Some(Ended::Closed)),
-                Next::WaitWhileOpen(_) => return Ok(Some(Ended::NeedsLoop)),
+                Next::Close => return Ok(Some(ThreadExit::Closed)),
+                Next::WaitWhileOpen(_) => return Ok(Some(ThreadExit::NeedsLoop)),
                 // Other clients have threads of their own, so there is no need to yield. But a stop
                 // must not wait for a client that never ends.
-                Next::Yield if self.shared.stop.is_set() => return Ok(Some(Ended::Closed)),
+                Next::Yield if self.shared.stop.is_set() => return Ok(Some(ThreadExit::Closed)),
                 Next::Yield => {}
                 Next::Flush => self.flush(wire)?,
                 Next::ReadFor(_) if !self.charge.may_read_ahead(&mut self.driver) => {}
@@ -299,22 +315,22 @@ impl ClientThread<'_> {
                 // `wait_for` is true if the node stops. A stop does not wait for a client with a
                 // wrong password.
                 Next::Delay(delay) if self.shared.stop.wait_for(delay) => {
-                    return Ok(Some(Ended::Closed));
+                    return Ok(Some(ThreadExit::Closed));
                 }
                 Next::Delay(_) => {}
                 // A stop does not wait for a pipeline with more requests either, because their
                 // answers are no longer certain.
-                Next::Ask(_) if self.shared.stop.is_set() => return Ok(Some(Ended::Closed)),
+                Next::Ask(_) if self.shared.stop.is_set() => return Ok(Some(ThreadExit::Closed)),
                 Next::Ask(request) => {
                     if !self.ask(&view, wire.socket, request) {
-                        return Ok(Some(Ended::NeedsLoop));
+                        return Ok(Some(ThreadExit::NeedsLoop));
                     }
                     view.turn = TurnTime::begin(self.shared);
                 }
-                Next::Wait(_) if self.client.is_evicted() => return Ok(Some(Ended::Closed)),
+                Next::Wait(_) if self.client.is_evicted() => return Ok(Some(ThreadExit::Closed)),
                 Next::Wait(until) => {
                     if !self.sleep(&view, wire.socket, until) {
-                        return Ok(Some(Ended::NeedsLoop));
+                        return Ok(Some(ThreadExit::NeedsLoop));
                     }
                     view.turn = TurnTime::begin(self.shared);
                 }

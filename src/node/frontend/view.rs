@@ -11,15 +11,15 @@ use nodesync_base::types::{
 };
 use nodesync_commands::Command;
 use nodesync_protocol::{
-    Answered, BlockingPop, Job, JobEnd, Listening, Migration, NodeRequest, Profile, Push, Reply,
-    RunKeys, Unblocked,
+    BlockingPop, CommandStats, Job, JobEnd, MigrateRequest, NodeRequest, Profile, Push, Reply,
+    RunKeys, SubscriptionChange, UnblockMode,
 };
 use nodesync_raft::replica::Status;
 use nodesync_service::{
     Administration, AwaitedEntry, BlockedId, BlockingPops, CancelToken, ChangeSource, Compacted,
-    KeyTracking, Monitoring, NodeCommands, NodeState, Page, PopState, Prefetching, RedisReplicas,
-    ReplicaNews, RunKind, SearchEnd, SearchJob, Signal, StoreReads, Throttling, WakeUps,
-    WorkPermit,
+    FeedPage, KeyTracking, Monitoring, NodeCommands, NodeState, PopState, Prefetching,
+    RedisReplicas, ReplicaEvent, RunKind, SearchEnd, SearchJob, Signal, StoreReads, Throttling,
+    WakeUps, WorkPermit,
 };
 use nodesync_store::{ReaderJob, Store};
 
@@ -139,7 +139,7 @@ impl StoreReads for ClientView<'_> {
         self.shared.store.overlays().undrained(commands)
     }
 
-    fn changes(&self, since: Option<Index>, count: usize) -> Option<Result<Page, Compacted>> {
+    fn changes(&self, since: Option<Index>, count: usize) -> Option<Result<FeedPage, Compacted>> {
         self.shared.feed.page(since, count)
     }
 
@@ -147,7 +147,7 @@ impl StoreReads for ClientView<'_> {
         &self,
         since: Option<Index>,
         count: usize,
-    ) -> Option<Result<Page, Compacted>> {
+    ) -> Option<Result<FeedPage, Compacted>> {
         self.shared.feed.replica_page(since, count)
     }
 }
@@ -159,7 +159,7 @@ impl NodeCommands for ClientView<'_> {
         server_commands::answer(self.shared, self.client, question)
     }
 
-    fn listen(&self, listening: &Listening, say: &mut dyn FnMut(&Push)) {
+    fn listen(&self, listening: &SubscriptionChange, say: &mut dyn FnMut(&Push)) {
         self.shared.pubsub.listen(self.client, listening, &self.shared.clients.memory);
         if listening.ends_tracking {
             self.shared.core.caches.track(self.client, None, None);
@@ -178,13 +178,13 @@ impl NodeCommands for ClientView<'_> {
         let ip = self.client.address.ip();
         match news {
             None => {}
-            Some(ReplicaNews::Copied) => {
+            Some(ReplicaEvent::Copied) => {
                 log::info!(target: "NodeSync", "The Redis replica at {ip} gets a full copy");
             }
-            Some(ReplicaNews::Resumed) => {
+            Some(ReplicaEvent::Resumed) => {
                 log::info!(target: "NodeSync", "The Redis replica at {ip} resumes");
             }
-            Some(ReplicaNews::Failed(reason)) => {
+            Some(ReplicaEvent::Failed(reason)) => {
                 self.shared
                     .log_limiter
                     .warn(&format!("No link to the Redis replica at {ip}: {reason}"));
@@ -248,7 +248,7 @@ impl WakeUps for ClientView<'_> {
         self.shared.core.waits.remove(self.client);
     }
 
-    fn unblocked(&self) -> Option<Unblocked> {
+    fn unblocked(&self) -> Option<UnblockMode> {
         match *self.client.blocked.lock() {
             Blocked::Ended(how) => Some(how),
             Blocked::No | Blocked::Yes => None,
@@ -275,7 +275,7 @@ impl Administration for ClientView<'_> {
         members::change_members(self.shared, change)
     }
 
-    fn migrate(&self, migration: &Arc<Migration>) -> Option<Reply> {
+    fn migrate(&self, migration: &Arc<MigrateRequest>) -> Option<Reply> {
         migrate::migrate(self.shared, self.client, migration)
     }
 
@@ -356,7 +356,7 @@ impl Monitoring for ClientView<'_> {
     fn count_answered(
         &self,
         profile: &Profile,
-        answered: &Answered,
+        answered: &CommandStats,
         awaited: Option<AwaitedEntry>,
     ) {
         self.shared.statistics.record(answered);

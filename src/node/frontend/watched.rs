@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 const WATCH_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The scheduled checks of an event loop's connections, by time.
-pub struct Watched {
+pub struct DeadlineChecks {
     checks: BTreeSet<(Instant, usize)>,
     /// The time of the check, by the connection's key.
     check_at: Vec<Option<Instant>>,
@@ -19,10 +19,10 @@ pub struct Watched {
     regular_at: Instant,
 }
 
-impl Watched {
+impl DeadlineChecks {
     /// Creates an empty schedule.
-    pub fn new() -> Watched {
-        Watched { checks: BTreeSet::new(), check_at: Vec::new(), regular_at: Instant::now() }
+    pub fn new() -> DeadlineChecks {
+        DeadlineChecks { checks: BTreeSet::new(), check_at: Vec::new(), regular_at: Instant::now() }
     }
 
     /// Schedules a check of `key` at the next regular time, unless an earlier check is scheduled.
@@ -71,7 +71,7 @@ mod tests {
 
     #[test]
     fn a_connection_is_checked_once_at_its_earliest_deadline() {
-        let mut watched = Watched::new();
+        let mut watched = DeadlineChecks::new();
         let start = Instant::now();
         let at = |millis| start + Duration::from_millis(millis);
         assert_eq!(watched.check_at(), None);
@@ -89,7 +89,7 @@ mod tests {
 
     #[test]
     fn regular_checks_come_together() {
-        let mut watched = Watched::new();
+        let mut watched = DeadlineChecks::new();
         (0..100).for_each(|key| watched.watch(key));
         let at = watched.check_at().unwrap();
         // A second interval may have begun meanwhile, if this thread was held up.

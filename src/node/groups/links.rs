@@ -16,7 +16,7 @@ use mio::event::Event;
 use mio::net::TcpStream;
 use mio::{Interest, Registry, Token};
 use nodesync_client::tls::{Tls, Wire};
-use nodesync_groups::{GroupInput, LongCall, LongCalls, Way};
+use nodesync_groups::{GroupInput, LinkId, LongCall, LongCalls};
 use nodesync_raft::wire::calls::{FrameHead, put_frame, put_head, take_frame};
 use nodesync_raft::wire::handshake::Secret;
 
@@ -46,15 +46,15 @@ pub struct GroupLinks {
     registry: Registry,
     /// The open links. No link number is used twice, so a late response cannot reach another
     /// caller.
-    open: BTreeMap<Way, Link>,
-    last_way: Way,
+    open: BTreeMap<LinkId, Link>,
+    last_way: LinkId,
     /// The links that this node has dialled.
-    dialled: BTreeMap<String, Way>,
+    dialled: BTreeMap<String, LinkId>,
     /// The addresses that are being dialled, and the calls that wait for them.
     dialling: BTreeMap<String, Vec<(u64, Bytes)>>,
-    readable: BTreeSet<Way>,
+    readable: BTreeSet<LinkId>,
     /// The links with new output, or whose socket has new space for output.
-    writable: BTreeSet<Way>,
+    writable: BTreeSet<LinkId>,
     buffer: Box<[u8]>,
     long_calls: LongCalls,
     /// The revision of the peer secrets at which all open links were valid.
@@ -87,7 +87,7 @@ struct Link {
 }
 
 impl GroupLinks {
-    /// No links yet. Their events will come to this registry, under their [`Way`].
+    /// No links yet. Their events will come to this registry, under their [`LinkId`].
     pub fn new(registry: Registry) -> GroupLinks {
         let (open, dialled, dialling, readable, writable, long_calls, inputs) = Default::default();
         let buffer = vec![0; BUFFER_BYTES].into();
@@ -117,9 +117,9 @@ impl GroupLinks {
             LinkNews::Dialled(address, linked) => {
                 let calls = self.dialling.remove(&address).unwrap_or_default();
                 match linked.and_then(|linked| self.add(linked, Some(address.clone()))) {
-                    Ok(way) => {
-                        calls.iter().for_each(|(number, bytes)| self.put_call(way, *number, bytes))
-                    }
+                    Ok(link_id) => calls
+                        .iter()
+                        .for_each(|(number, bytes)| self.put_call(link_id, *number, bytes)),
                     Err(error) => {
                         // A node that is down is reported by its own group, so log only refusals.
                         if matches!(
@@ -136,16 +136,16 @@ impl GroupLinks {
         }
     }
 
-    fn add(&mut self, linked: Linked, address: Option<String>) -> io::Result<Way> {
+    fn add(&mut self, linked: Linked, address: Option<String>) -> io::Result<LinkId> {
         let Linked { stream, tls, secret } = linked;
         // The link's secret may have been withdrawn since the handshake.
         self.checked_secrets = None;
         stream.set_nonblocking(true)?;
-        let (mut stream, way) = (TcpStream::from_std(stream), self.last_way + 1);
+        let (mut stream, link_id) = (TcpStream::from_std(stream), self.last_way + 1);
         let both = Interest::READABLE | Interest::WRITABLE;
-        self.registry.register(&mut stream, Token(way as usize), both)?;
-        self.last_way = way;
-        self.dialled.extend(address.clone().map(|address| (address, way)));
+        self.registry.register(&mut stream, Token(link_id as usize), both)?;
+        self.last_way = link_id;
+        self.dialled.extend(address.clone().map(|address| (address, link_id)));
         let (input, output, queued, queued_bytes, open_calls, has_hung_up) = Default::default();
         let heard_at = Instant::now();
         let link = Link {
@@ -163,16 +163,16 @@ impl GroupLinks {
             heard_at,
             has_hung_up,
         };
-        self.open.insert(way, link);
+        self.open.insert(link_id, link);
         // TLS may hold bytes that came with the handshake.
-        self.readable.insert(way);
-        Ok(way)
+        self.readable.insert(link_id);
+        Ok(link_id)
     }
 
     /// Sends a call to the node at `address`, and dials that node first if there is no link.
     pub fn call(&mut self, shared: &Arc<Shared>, address: &str, number: u64, bytes: Bytes) {
-        if let Some(way) = self.dialled.get(address) {
-            return self.put_call(*way, number, &bytes);
+        if let Some(link_id) = self.dialled.get(address) {
+            return self.put_call(*link_id, number, &bytes);
         }
         if !self.dialling.contains_key(address) {
             group_handshake::dial(shared, address);
@@ -180,37 +180,37 @@ impl GroupLinks {
         self.dialling.entry(address.to_owned()).or_default().push((number, bytes));
     }
 
-    fn put_call(&mut self, way: Way, number: u64, bytes: &Bytes) {
-        match self.open.get_mut(&way).filter(|link| link.has_capacity()) {
+    fn put_call(&mut self, link_id: LinkId, number: u64, bytes: &Bytes) {
+        match self.open.get_mut(&link_id).filter(|link| link.has_capacity()) {
             None => self.inputs.push(GroupInput::Unsent(number)),
             Some(link) => {
                 link.put(number, bytes);
                 link.open_calls += 1;
-                self.writable.insert(way);
+                self.writable.insert(link_id);
             }
         }
     }
 
     /// Sends the response to a call on the link that has brought the call, if that link is still
     /// open.
-    pub fn respond(&mut self, way: Way, number: u64, bytes: &Bytes) {
-        self.long_calls.end(way, number);
-        if let Some(link) = self.open.get_mut(&way) {
+    pub fn respond(&mut self, link_id: LinkId, number: u64, bytes: &Bytes) {
+        self.long_calls.end(link_id, number);
+        if let Some(link) = self.open.get_mut(&link_id) {
             link.put(number, bytes);
-            self.writable.insert(way);
+            self.writable.insert(link_id);
         }
     }
 
     /// Records a readiness event of a link's socket.
     pub fn note(&mut self, event: &Event) {
-        let way = event.token().0 as Way;
-        let Some(link) = self.open.get_mut(&way) else { return };
+        let link_id = event.token().0 as LinkId;
+        let Some(link) = self.open.get_mut(&link_id) else { return };
         link.has_hung_up |= event.is_read_closed() || event.is_error();
         if event.is_readable() || link.has_hung_up {
-            self.readable.insert(way);
+            self.readable.insert(link_id);
         }
         if event.is_writable() && link.has_output() {
-            self.writable.insert(way);
+            self.writable.insert(link_id);
         }
     }
 
@@ -221,11 +221,11 @@ impl GroupLinks {
 
     /// True if a turn has work without a further event.
     pub fn have_work(&self) -> bool {
-        !self.inputs.is_empty() || self.readable.iter().any(|way| self.may_read(*way))
+        !self.inputs.is_empty() || self.readable.iter().any(|link_id| self.may_read(*link_id))
     }
 
-    fn may_read(&self, way: Way) -> bool {
-        self.open.get(&way).is_some_and(Link::may_read) && !self.long_calls.holds_up(way)
+    fn may_read(&self, link_id: LinkId) -> bool {
+        self.open.get(&link_id).is_some_and(Link::may_read) && !self.long_calls.holds_up(link_id)
     }
 
     /// Closes the links whose secret has been withdrawn. The next call dials again.
@@ -234,9 +234,10 @@ impl GroupLinks {
         if self.checked_secrets.replace(revision) == Some(revision) {
             return;
         }
-        for way in Vec::from_iter(self.open.keys().copied()) {
-            if let Err(error) = shared.credentials.peer_secrets().check(&self.open[&way].secret) {
-                self.close(shared, way, &error);
+        for link_id in Vec::from_iter(self.open.keys().copied()) {
+            if let Err(error) = shared.credentials.peer_secrets().check(&self.open[&link_id].secret)
+            {
+                self.close(shared, link_id, &error);
             }
         }
     }
@@ -244,52 +245,52 @@ impl GroupLinks {
     /// Reads from the links that have bytes.
     pub fn read(&mut self, shared: &Shared) {
         self.close_withdrawn(shared);
-        for way in self.readable.clone() {
-            let may_read = self.may_read(way);
-            let Some(link) = self.open.get_mut(&way).filter(|_| may_read) else {
+        for link_id in self.readable.clone() {
+            let may_read = self.may_read(link_id);
+            let Some(link) = self.open.get_mut(&link_id).filter(|_| may_read) else {
                 continue;
             };
             let has_more = link.read(&mut self.buffer);
-            let taken = link.take_frames(way, shared.frame_bytes_max(), &mut self.inputs);
+            let taken = link.take_frames(link_id, shared.frame_bytes_max(), &mut self.inputs);
             if link.address.is_none()
                 && let Some(FrameHead { number, frame_len }) =
                     FrameHead::of(&link.input).filter(|head| head.frame_len > TURN_BYTES)
             {
-                self.long_calls.announce(LongCall { way, number, len: frame_len });
+                self.long_calls.announce(LongCall { link_id, number, len: frame_len });
             }
             match taken.and(has_more) {
                 Ok(true) => {}
-                Ok(false) => _ = self.readable.remove(&way),
-                Err(error) => self.close(shared, way, &error),
+                Ok(false) => _ = self.readable.remove(&link_id),
+                Err(error) => self.close(shared, link_id, &error),
             }
         }
     }
 
     /// Writes as much as the sockets take, and closes the links that have fallen silent.
     pub fn write(&mut self, shared: &Shared) {
-        while let Some(way) = self.writable.pop_first() {
-            if let Some(Err(error)) = self.open.get_mut(&way).map(Link::write) {
-                self.close(shared, way, &error);
+        while let Some(link_id) = self.writable.pop_first() {
+            if let Some(Err(error)) = self.open.get_mut(&link_id).map(Link::write) {
+                self.close(shared, link_id, &error);
             }
         }
         let now = Instant::now();
         let is_silent = |link: &Link| link.is_owed() && now - link.heard_at > SILENCE_MAX;
-        while let Some((way, _)) = self.open.iter().find(|(_, link)| is_silent(link)) {
-            self.close(shared, *way, &ErrorKind::TimedOut.into());
+        while let Some((link_id, _)) = self.open.iter().find(|(_, link)| is_silent(link)) {
+            self.close(shared, *link_id, &ErrorKind::TimedOut.into());
         }
     }
 
     /// Resumes reading on the links whose long calls have got their working memory.
     pub fn admit_long_calls(&mut self, shared: &Shared, waker: &Waker) {
         let memory = shared.store.working_memory();
-        while let Some(LongCall { way, len, .. }) = self.long_calls.admit(memory, waker) {
-            let Some(link) = self.open.get_mut(&way) else { continue };
+        while let Some(LongCall { link_id, len, .. }) = self.long_calls.admit(memory, waker) {
+            let Some(link) = self.open.get_mut(&link_id) else { continue };
             // Allocate exactly, because a buffer that grows by itself would double. The last turn
             // reads beyond the frame.
             let mut input: Vec<u8> = Vec::new();
             if input.try_reserve_exact(len + TURN_BYTES).is_err() {
                 // Under `ulimit` a long block may not fit. The caller then asks another member.
-                self.close(shared, way, &ErrorKind::OutOfMemory.into());
+                self.close(shared, link_id, &ErrorKind::OutOfMemory.into());
                 continue;
             }
             input.extend_from_slice(&link.input);
@@ -298,11 +299,11 @@ impl GroupLinks {
         }
     }
 
-    fn close(&mut self, shared: &Shared, way: Way, error: &io::Error) {
-        self.long_calls.close(way);
-        let Some(mut link) = self.open.remove(&way) else { return };
+    fn close(&mut self, shared: &Shared, link_id: LinkId, error: &io::Error) {
+        self.long_calls.close(link_id);
+        let Some(mut link) = self.open.remove(&link_id) else { return };
         let _ = self.registry.deregister(&mut link.stream);
-        self.readable.remove(&way);
+        self.readable.remove(&link_id);
         if error.kind() == ErrorKind::InvalidData {
             shared.log_limiter.warn(&format!("A link between groups is closed: {error}"));
         }
@@ -383,7 +384,7 @@ impl Link {
 
     fn take_frames(
         &mut self,
-        way: Way,
+        link_id: LinkId,
         bytes_max: usize,
         inputs: &mut Vec<GroupInput>,
     ) -> io::Result<()> {
@@ -397,7 +398,7 @@ impl Link {
             self.open_calls = self.open_calls.saturating_sub(1);
             inputs.push(match self.address {
                 Some(_) => GroupInput::Response(number, bytes),
-                None => GroupInput::Call { way, number, bytes },
+                None => GroupInput::Call { link_id, number, bytes },
             });
         }
         Ok(())
@@ -447,7 +448,8 @@ mod tests {
         let callee = links.add(linked(listener.accept().unwrap().0), None).unwrap();
         let call = Bytes::from(vec![7; 2 * COPIED_BYTES + 1]);
         (0..20).for_each(|number| links.put_call(caller, number, &call));
-        let [mut caller, mut callee] = [caller, callee].map(|way| links.open.remove(&way).unwrap());
+        let [mut caller, mut callee] =
+            [caller, callee].map(|link_id| links.open.remove(&link_id).unwrap());
         let mut inputs = Vec::new();
         while inputs.len() < 20 {
             assert!(caller.output.len() < 2 * COPIED_BYTES, "{} bytes", caller.output.len());

@@ -29,14 +29,14 @@ use nodesync_base::clock::Now;
 use nodesync_base::types::groups::SlotRange;
 use nodesync_base::types::{Index, Key, Publication, Rejected, UnixTime, Value, Version};
 use nodesync_groups::{
-    BackupId, Facts, GroupInput, GroupNode, GroupSettings, Groups, Streaming, TransactionReport,
-    Way,
+    BackupId, GroupInput, GroupNode, GroupSettings, GroupStatus, Groups, LinkId, StreamingSizes,
+    TransactionReport,
 };
 use nodesync_protocol::{EventClasses, Job, ServerInfo};
 use nodesync_script_runs::speculation::Speculation;
 use nodesync_service::{
-    Answer, Counts, Feed, Inbox, ReplyTo, Request, RequestHandle, SearchJob, SubscribersQuery,
-    Ticket,
+    Answer, ElementCounts, Feed, Inbox, ReplyTo, Request, RequestHandle, SearchJob,
+    SubscribersQuery, Ticket,
 };
 use nodesync_store::{ReaderJob, Resolution, Snapshot, Store};
 
@@ -74,7 +74,7 @@ pub fn run(shared: &Arc<Shared>, poll: Poll) {
         clock_offset_max: shared.config.clock_offset_max,
         response_bytes_max: shared.server_info.limits.request_bytes_max,
         piece_bytes,
-        streaming: Streaming::for_pieces_of(piece_bytes),
+        streaming: StreamingSizes::for_pieces_of(piece_bytes),
         extends: shared.config.extend.as_ref().map(|at| at.address()),
         // Older releases report no latency, but distant nodes have longer heartbeat intervals.
         hold_lease: shared.config.heartbeat_interval.max(Duration::from_millis(50)) * 8 / 5,
@@ -128,7 +128,7 @@ fn serve(shared: &Arc<Shared>, mut poll: Poll, groups: &mut Groups) -> io::Resul
 }
 
 /// This node's group, with the addresses and zones of all members.
-pub fn facts(shared: &Shared) -> Facts {
+pub fn facts(shared: &Shared) -> GroupStatus {
     let mut facts = shared.core.facts();
     for (id, address) in facts.group.iter_mut().flat_map(|group| &mut group.members) {
         facts.roster.zones.extend(shared.zone_of(*id).map(|zone| (*id, zone)));
@@ -171,7 +171,7 @@ impl GroupNode for RealNode<'_> {
         self.shared.core.leader() == Some(self.shared.id)
     }
 
-    fn facts(&self) -> Facts {
+    fn facts(&self) -> GroupStatus {
         facts(self.shared)
     }
 
@@ -235,7 +235,7 @@ impl GroupNode for RealNode<'_> {
         self.shared.core.pops.overlooks_callers(queue)
     }
 
-    fn report_elements(&mut self, reports: Vec<(Key, Counts)>) {
+    fn report_elements(&mut self, reports: Vec<(Key, ElementCounts)>) {
         self.shared.core.pops.report_elements(reports);
     }
 
@@ -288,7 +288,7 @@ impl GroupNode for RealNode<'_> {
         self.links.call(self.shared, address, number, bytes);
     }
 
-    fn respond(&mut self, way: Way, number: u64, bytes: Bytes) {
+    fn respond(&mut self, way: LinkId, number: u64, bytes: Bytes) {
         self.links.respond(way, number, &bytes);
     }
 

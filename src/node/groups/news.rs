@@ -12,7 +12,7 @@ use crate::state::shared::Shared;
 
 /// The layout and the revisions that the apply thread has reported last.
 #[derive(Default)]
-pub struct LayoutNews {
+pub struct LayoutWatch {
     /// The revisions of layout and metadata, and the term.
     seen: (u64, u64, Term),
     locks_revision: u64,
@@ -20,7 +20,7 @@ pub struct LayoutNews {
     restored_empty: SlotSet,
 }
 
-impl LayoutNews {
+impl LayoutWatch {
     /// Reports any change. Call it after entries were applied; `term` is that of the last entry.
     pub fn look(&mut self, shared: &Shared, term: Term) {
         let revision = shared.store.layout_revision();

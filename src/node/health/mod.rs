@@ -7,8 +7,8 @@
 //! lacks raises no condition.
 //!
 //! A remedy names each command in full, in backticks; capitals stand for the operator's own values.
-//! A remedy must end its condition, or say when the condition ends. `tests/processes/remedies`
-//! follows each remedy.
+//! A remedy must end its condition, or say when the condition ends.
+//! `tests/processes/monitoring/remedies` follows each remedy.
 //!
 //! | file | idea |
 //! |---|---|

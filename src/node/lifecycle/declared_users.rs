@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use nodesync_base::types::{AclFile, AclFileUse, Index, Level, Outcome, Users};
 use nodesync_commands::{Command, LoadUsers};
-use nodesync_protocol::{Access, AuditEvent, AuditKind, Password, parse_acl_file};
+use nodesync_protocol::{AccessControl, AuditEvent, AuditKind, Password, parse_acl_file};
 use nodesync_service::{Answer, Request};
 
 use crate::config::{Config, PreloadPhase, standard_input};
@@ -80,7 +80,7 @@ pub fn leaves_password(config: &Config, file: Option<&AclFile>) -> bool {
 }
 
 /// Makes all connections refuse commands until [`run`] ends. Call it before the first connection.
-pub fn hold_back_clients(access: &mut Access) {
+pub fn hold_back_clients(access: &mut AccessControl) {
     access.has_declared_users = true;
     access.users.set_awaits_file(true);
     // The replay of the log passes through the node's earlier files, and one of them may equal the

@@ -34,8 +34,8 @@ use nodesync_base::types::{Members, NodeId};
 use nodesync_raft::replica::{Input, Newcomer};
 
 use crate::state::shared::Shared;
-pub use at_start::{Entrance, enter, founders};
-use request::{Obstacle, Requests, is_same_place};
+pub use at_start::{JoinOutcome, enter, founders};
+use request::{JoinClient, JoinError, is_same_place};
 
 /// The pause between two attempts.
 const PAUSE: Duration = Duration::from_millis(300);
@@ -46,7 +46,7 @@ const OBSTACLE_PAUSE: Duration = Duration::from_secs(1);
 /// The thread `join`. It runs while this node is empty, and has not met its cluster.
 pub fn run(shared: &Shared, directory: u64) {
     let requests =
-        Requests { config: &shared.config, certificates: shared.credentials.certificates() };
+        JoinClient { config: &shared.config, certificates: shared.credentials.certificates() };
     let (mut attempt, mut pause) = (0, PAUSE);
     while shared.core.is_blank() && !shared.stop.wait_for(pause) {
         let obstacle = match shared.core.newcomer() {
@@ -76,7 +76,7 @@ pub fn run(shared: &Shared, directory: u64) {
 /// Asks a member to add this node. Each attempt goes to the next member.
 fn ask_member(
     shared: &Shared,
-    requests: &Requests<'_>,
+    requests: &JoinClient<'_>,
     members: &Members,
     attempt: usize,
     directory: u64,
@@ -85,7 +85,7 @@ fn ask_member(
     let Some(asked) = addresses.get(attempt % addresses.len().max(1)) else {
         return Err("it knows the address of no member".into());
     };
-    let own = requests.own_address(asked).map_err(Obstacle::into_text)?;
+    let own = requests.own_address(asked).map_err(JoinError::into_text)?;
     // Most likely that member has lost its directory, and its `--id` was forgotten.
     let is_here = |id: &NodeId| {
         let listed = shared.address_of(*id);
@@ -97,7 +97,7 @@ fn ask_member(
              directory, or run `nodesync member remove {id}`"
         ));
     }
-    let members = requests.request_membership(asked, directory).map_err(Obstacle::into_text)?;
+    let members = requests.request_membership(asked, directory).map_err(JoinError::into_text)?;
     // The peers' greetings may never bring this list: they accept a link before it is committed.
     shared.core.step([Input::Added(members.into())]);
     log::info!(target: "NodeSync", "{} has added this node as {own}", asked.id);

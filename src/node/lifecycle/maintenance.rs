@@ -17,7 +17,7 @@ use nodesync_base::clock::wall_micros;
 use nodesync_base::types::{EndpointKind, NodeId};
 use nodesync_protocol::{MoveNotice, Push};
 
-use crate::clients::pushes::Said;
+use crate::clients::pushes::SharedPush;
 use crate::clients::registry::ConnectedClient;
 use crate::state::shared::Shared;
 
@@ -53,7 +53,7 @@ pub fn notify_clients(shared: &Shared) {
         };
         let goal = address.as_deref().unwrap_or("the address that they have");
         log::info!(target: "NodeSync", "{} clients are told to go to {goal}", clients.len());
-        let said = Said::new(Push::moving(number, time, address), &shared.clients.memory);
+        let said = SharedPush::new(Push::moving(number, time, address), &shared.clients.memory);
         for client in &clients {
             client.tell(&said, shared.server_info.limits.push_bytes_max);
         }

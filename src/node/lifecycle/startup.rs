@@ -19,8 +19,8 @@ use nodesync_base::types::{AclFile, Index, Members};
 use nodesync_client::tls::Certificates;
 use nodesync_commands::Sizes;
 use nodesync_protocol::{
-    Access, AuditLog, Awaited, Limits, Parameters, Password, PurgeRequest, SentinelSettings,
-    ServerInfo, parse_renames,
+    AccessControl, AuditLog, AwaitedFounders, Limits, Parameters, Password, PurgeRequest,
+    SentinelSettings, ServerInfo, parse_renames,
 };
 use nodesync_raft::replica::detector::FailureDetector;
 use nodesync_raft::replica::{Alarm, Input, RepairInput, Replica, RoleName, Settings};
@@ -29,10 +29,10 @@ use nodesync_service::{Coalescer, CommandClassifier, Feed, RedisReplicas, Shell}
 use nodesync_store::{ServedSizes, Writer};
 use parking_lot::{Mutex, RwLock};
 
-use super::join::Entrance;
+use super::join::JoinOutcome;
 use super::recovery::Recovery;
 use super::{crash_loop, declared_users, directory, join, settings_watch};
-use crate::clients::caches::Caches;
+use crate::clients::caches::ClientTracking;
 use crate::clients::descriptors::ConnectionLimits;
 use crate::clients::mailbox::Loops;
 use crate::clients::registry::Clients;
@@ -40,17 +40,17 @@ use crate::config::{Config, Http, Io, NO_PEERS, PeerAddress, PreloadPhase, parse
 use crate::frontend::listener::{self, hand_over, hand_to_web};
 use crate::frontend::loops::PollLoop;
 use crate::frontend::unix_socket::UnixSocket;
-use crate::links::contacts::{Contacts, Sign};
+use crate::links::contacts::{Contacts, DetectorMessage};
 use crate::monitoring::executions::Executions;
 use crate::monitoring::samples::Samples;
 use crate::monitoring::statistics::Statistics;
-use crate::peers::roster::{self, Roster};
+use crate::peers::roster::{self, LinkedPeers};
 use crate::peers::{credentials, detector};
 use crate::process::files::FileWal;
 use crate::process::gauge::Gauge;
 use crate::process::log_limiter::LogLimiter;
 use crate::process::memory::MemoryLimits;
-use crate::process::supervisor::{Feeder, Supervisor};
+use crate::process::supervisor::{Supervisor, WatchdogThread};
 use crate::server_commands::config_set::{kept_maxdisk, level_name, restore_settings};
 use crate::server_commands::members::differing_peers;
 use crate::state::addresses::AddressBook;
@@ -162,7 +162,8 @@ pub fn start_on(
         declared_users::hold_back_clients(&mut server_info.access);
     }
     let clients = Clients::new(memory.clients_max(), writer.store());
-    let caches = Caches::new(Arc::clone(&clients.memory), server_info.limits.push_bytes_max);
+    let caches =
+        ClientTracking::new(Arc::clone(&clients.memory), server_info.limits.push_bytes_max);
     let (parameters, store) = (server_info.config.clone(), writer.store());
     let executions = Executions::new(config.id, clock, parameters, Arc::clone(&clients.memory));
     let (cursor_seed, replication_seed) = (random()?.bits(), random()?.bits());
@@ -331,13 +332,13 @@ struct ThreadResources {
     further_listeners: Vec<TcpListener>,
     groups_poll: Poll,
     heartbeat_stop: Receiver<()>,
-    sign_queue: Receiver<Sign>,
+    sign_queue: Receiver<DetectorMessage>,
     snapshot_queue: Receiver<SnapshotWork>,
     sweep_sooner: Receiver<()>,
     queue_ends: QueueEnds,
     log: FileWal,
     writer: Writer,
-    feeder: Option<Feeder>,
+    feeder: Option<WatchdogThread>,
 }
 
 /// The queues and their receiving ends.
@@ -414,7 +415,7 @@ fn spawn_all(
     for (number, poll_loop) in idle_loops.into_iter().enumerate() {
         threads.spawn(&format!("poll-{number}"), move |shared| poll_loop.run(shared))?;
     }
-    let mut roster = Roster::default();
+    let mut roster = LinkedPeers::default();
     roster::follow(shared, &mut roster)?;
     let (beat, beats) = bounded(0);
     threads
@@ -588,8 +589,8 @@ fn prepare_membership(
         ),
         _ if !recovery.is_empty() => {}
         Some(at) => match join::enter(config, certificates, at, recovery.incarnation)? {
-            Entrance::Added(members) => return Ok(members),
-            Entrance::Listed(peers) => recovery.found_with(config.id, &peers)?,
+            JoinOutcome::Added(members) => return Ok(members),
+            JoinOutcome::Listed(peers) => recovery.found_with(config.id, &peers)?,
         },
         // Without peers, an earlier start's list keeps the node from founding a cluster alone.
         None if config.peers.is_empty() => {}
@@ -643,9 +644,9 @@ fn server_info(config: &Config, port: u16, memory: &MemoryLimits, writer: &Write
         config: Parameters::new(described)
             .with_policies(writer.store().policies())
             .with_directives(parse_directive),
-        awaited: Awaited::default(),
+        awaited: AwaitedFounders::default(),
         purge_request: PurgeRequest::default(),
-        access: Access::new(
+        access: AccessControl::new(
             writer.store().users().clone(),
             writer.store().metadata().shared_catalog(),
         ),

@@ -17,7 +17,7 @@ use parking_lot::Mutex;
 use crate::config::PeerAddress;
 
 /// A message to the failure detector's thread.
-pub enum Sign {
+pub enum DetectorMessage {
     /// A suspected peer has sent something again.
     Heard(NodeId),
     /// A peer's port refuses connections.
@@ -63,12 +63,12 @@ pub struct Contacts {
     advertised: Mutex<HashMap<NodeId, Advertised>>,
     /// No other lock is taken under this one.
     pub addresses: Mutex<LinkAddresses>,
-    signs: Sender<Sign>,
+    signs: Sender<DetectorMessage>,
 }
 
 impl Contacts {
     /// Creates a table without peers. The detector reads the other end of `signs`.
-    pub fn new(signs: Sender<Sign>) -> Contacts {
+    pub fn new(signs: Sender<DetectorMessage>) -> Contacts {
         Contacts {
             table: Mutex::default(),
             advertised: Mutex::default(),
@@ -105,7 +105,7 @@ impl Contacts {
         let suspected = contact.suspected;
         drop(table);
         if suspected {
-            self.tell(Sign::Heard(peer));
+            self.tell(DetectorMessage::Heard(peer));
         }
     }
 
@@ -183,7 +183,7 @@ impl Contacts {
     }
 
     /// Sends a message to the detector.
-    pub fn tell(&self, sign: Sign) {
+    pub fn tell(&self, sign: DetectorMessage) {
         // This fails only if the detector's thread has ended, and then the node stops.
         let _ = self.signs.send(sign);
     }

@@ -9,13 +9,13 @@ use parking_lot::Mutex;
 
 /// The peers whose links are cut.
 #[derive(Default)]
-pub struct Cuts {
+pub struct CutLinks {
     peers: Mutex<BTreeSet<NodeId>>,
     /// True if any link is cut. Every read from a peer checks this flag, without the lock.
     are_there: AtomicBool,
 }
 
-impl Cuts {
+impl CutLinks {
     /// True if the link to this peer is cut.
     pub fn has(&self, peer: NodeId) -> bool {
         self.are_there.load(Ordering::Relaxed) && self.peers.lock().contains(&peer)

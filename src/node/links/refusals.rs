@@ -13,9 +13,9 @@ const LIFETIME: Duration = Duration::from_secs(5);
 
 /// The latest refusal at each address that this node dials: its cause, and its time.
 #[derive(Default)]
-pub struct Refusals(Mutex<BTreeMap<String, (&'static str, Instant)>>);
+pub struct HandshakeFailures(Mutex<BTreeMap<String, (&'static str, Instant)>>);
 
-impl Refusals {
+impl HandshakeFailures {
     /// Records the result of an attempt to connect.
     pub fn note<T>(&self, address: &str, result: &io::Result<T>) {
         let mut all = self.0.lock();

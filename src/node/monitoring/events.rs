@@ -1,7 +1,7 @@
 //! Tells operators what the Raft replica does. The replica has no I/O and only returns values.
 //!
 //! Here each [`Event`] becomes a log line, and a JSON message for the watchers: the HTTP clients of
-//! `/events`. Each [`Failure`] becomes the [`Fatal`] that ends the process.
+//! `/events`. Each [`FatalError`] becomes the [`Fatal`] that ends the process.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -10,7 +10,7 @@ use log::Level;
 use nodesync_base::clock::wall_micros;
 use nodesync_base::types::{Member, Members, NodeId, Term};
 use nodesync_raft::replica::{Cause, Envelope, Event, Message, Unusable};
-use nodesync_service::Failure;
+use nodesync_service::FatalError;
 use parking_lot::Mutex;
 use serde_json::{Map, Value};
 
@@ -22,13 +22,13 @@ use crate::threading::stop::Fatal;
 const RECENT_EVENTS_MAX: usize = 200;
 
 /// The error that ends the node after this failure of its replica.
-pub fn fatal(failure: &Failure) -> Fatal {
+pub fn fatal(failure: &FatalError) -> Fatal {
     match failure {
-        Failure::Broken(invariant) => Fatal::Bug(format!("broken invariant: {invariant}")),
-        Failure::Unusable(unusable @ Unusable::Removed(_)) => {
+        FatalError::Broken(invariant) => Fatal::Bug(format!("broken invariant: {invariant}")),
+        FatalError::Unusable(unusable @ Unusable::Removed(_)) => {
             Fatal::Removed(format!("{unusable}: {}", remedy(unusable)))
         }
-        Failure::Unusable(unusable) => Fatal::Data(format!("{unusable}: {}", remedy(unusable))),
+        FatalError::Unusable(unusable) => Fatal::Data(format!("{unusable}: {}", remedy(unusable))),
     }
 }
 

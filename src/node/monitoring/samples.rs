@@ -64,13 +64,13 @@ pub struct History(Mutex<SampleRings>);
 
 #[derive(Debug, Default)]
 struct SampleRings {
-    older: VecDeque<Moment>,
-    recent: VecDeque<Moment>,
+    older: VecDeque<ChartSample>,
+    recent: VecDeque<ChartSample>,
 }
 
 /// One sample of the figures for the charts.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Moment {
+pub struct ChartSample {
     pub at: Instant,
     pub commands: Distribution,
     pub sync: Distribution,
@@ -87,7 +87,7 @@ pub struct Moment {
 
 impl History {
     /// Adds a sample, if the last sample is at least a second old.
-    pub fn note(&self, now: Instant, moment: impl FnOnce() -> Moment) {
+    pub fn note(&self, now: Instant, moment: impl FnOnce() -> ChartSample) {
         let SampleRings { older, recent } = &mut *self.0.lock();
         let second = Duration::from_secs(1);
         if recent.back().is_some_and(|last| now.saturating_duration_since(last.at) < second) {
@@ -107,8 +107,8 @@ impl History {
     }
 
     /// The samples of this age or younger, the oldest first.
-    pub fn latest(&self, now: Instant, age: Duration) -> Vec<Moment> {
-        let is_wanted = |moment: &&Moment| now.saturating_duration_since(moment.at) <= age;
+    pub fn latest(&self, now: Instant, age: Duration) -> Vec<ChartSample> {
+        let is_wanted = |moment: &&ChartSample| now.saturating_duration_since(moment.at) <= age;
         let SampleRings { older, recent } = &*self.0.lock();
         older.iter().chain(recent).filter(is_wanted).cloned().collect()
     }
@@ -169,7 +169,7 @@ mod tests {
         for tenth in 0..40_000 {
             let at = at(tenth * 100);
             let (last, term, leader) = (tenth, 1, None);
-            history.note(at, || Moment {
+            history.note(at, || ChartSample {
                 at,
                 commands: Distribution::default(),
                 sync: Distribution::default(),

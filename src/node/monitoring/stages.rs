@@ -26,33 +26,36 @@ const CUMULATED_BUCKETS: usize = 25;
 /// One histogram for each stage.
 #[derive(Default)]
 pub struct Stages {
-    pub queue: Times,
-    pub sync: Times,
-    pub quorum: Times,
-    pub apply: Times,
+    pub queue: StageHistogram,
+    pub sync: StageHistogram,
+    pub quorum: StageHistogram,
+    pub apply: StageHistogram,
 }
 
 /// A lock-free histogram of a stage's durations, with buckets at powers of two.
-pub struct Times {
+pub struct StageHistogram {
     buckets: [AtomicU64; BUCKETS],
     sum_micros: AtomicU64,
 }
 
-impl Default for Times {
-    fn default() -> Times {
-        Times { buckets: [const { AtomicU64::new(0) }; BUCKETS], sum_micros: AtomicU64::new(0) }
+impl Default for StageHistogram {
+    fn default() -> StageHistogram {
+        StageHistogram {
+            buckets: [const { AtomicU64::new(0) }; BUCKETS],
+            sum_micros: AtomicU64::new(0),
+        }
     }
 }
 
 impl Stages {
     /// The four stages with their names.
-    pub fn all(&self) -> [(&'static str, &Times); 4] {
+    pub fn all(&self) -> [(&'static str, &StageHistogram); 4] {
         let Stages { queue, sync, quorum, apply } = self;
         [("queue", queue), ("sync", sync), ("quorum", quorum), ("apply", apply)]
     }
 }
 
-impl Times {
+impl StageHistogram {
     /// Records one duration.
     pub fn note(&self, time: Duration) {
         let micros = u64::try_from(time.as_micros()).unwrap_or(u64::MAX);
@@ -93,7 +96,7 @@ mod tests {
 
     #[test]
     fn times_fall_into_powers_of_two() {
-        let times = Times::default();
+        let times = StageHistogram::default();
         for micros in [0, 1, 2, 3, 4, 1_000, 100_000_000] {
             times.note(Duration::from_micros(micros));
         }

@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 
 use foldhash::fast::RandomState;
 use nodesync_base::clock::wall_micros;
-use nodesync_protocol::{Answered, CallCount, Parameters, Reply, setting};
+use nodesync_protocol::{CallCount, CommandStats, Parameters, Reply, setting};
 use nodesync_service::ErrorCounts;
 use parking_lot::Mutex;
 
@@ -100,7 +100,7 @@ struct LatencySamples {
 
 impl Statistics {
     /// Adds the answered commands of a client.
-    pub fn record(&self, answered: &Answered) {
+    pub fn record(&self, answered: &CommandStats) {
         let is_tracked = !self.is_untracked.load(Ordering::Relaxed);
         let threshold_ms = self.threshold_ms.load(Ordering::Relaxed);
         let mut slowest = Duration::ZERO;

@@ -23,13 +23,13 @@ pub struct Watchers {
 }
 
 /// Counts an HTTP connection as long as this value lives.
-pub struct Connection {
+pub struct HttpConnectionGuard {
     /// The number of HTTP connections when this one opened, including this one.
     pub number: usize,
     all: Arc<AtomicUsize>,
 }
 
-impl Drop for Connection {
+impl Drop for HttpConnectionGuard {
     fn drop(&mut self) {
         self.all.fetch_sub(1, Ordering::Relaxed);
     }
@@ -37,9 +37,9 @@ impl Drop for Connection {
 
 impl Watchers {
     /// Counts a connection.
-    pub fn connect(&self) -> Connection {
+    pub fn connect(&self) -> HttpConnectionGuard {
         let number = self.connections.fetch_add(1, Ordering::Relaxed) + 1;
-        Connection { number, all: Arc::clone(&self.connections) }
+        HttpConnectionGuard { number, all: Arc::clone(&self.connections) }
     }
 
     /// Adds a watcher, which gets all events from now on.

@@ -11,19 +11,19 @@ use nodesync_base::types::NodeId;
 use nodesync_raft::replica::Input;
 use nodesync_raft::replica::detector::{FailureDetector, Liveness};
 
-use crate::links::contacts::Sign;
+use crate::links::contacts::DetectorMessage;
 use crate::state::shared::Shared;
 
 /// Runs the thread until the node stops.
-pub fn run(shared: &Shared, mut detector: FailureDetector, signs: &Receiver<Sign>) {
+pub fn run(shared: &Shared, mut detector: FailureDetector, signs: &Receiver<DetectorMessage>) {
     loop {
         let sign = match detector.deadline() {
             Some(at) => signs.recv_deadline(shared.clock.instant(at)),
             None => signs.recv().map_err(|_| RecvTimeoutError::Disconnected),
         };
         match sign {
-            Ok(Sign::Heard(peer)) => recovered(shared, &mut detector, peer),
-            Ok(Sign::Refused(peer)) => {
+            Ok(DetectorMessage::Heard(peer)) => recovered(shared, &mut detector, peer),
+            Ok(DetectorMessage::Refused(peer)) => {
                 // Every attempt to connect is refused again. Only the first refusal is news.
                 if detector.refused(peer) {
                     shared.contacts.suspect(peer, true);
@@ -34,8 +34,8 @@ pub fn run(shared: &Shared, mut detector: FailureDetector, signs: &Receiver<Sign
                 // peer comes from one thread, and reaches the core in order.
                 shared.core.step([Input::PeerGone(peer)]);
             }
-            Ok(Sign::Peers(peers)) => detector.follow(shared.clock.now(), peers),
-            Ok(Sign::Stop) | Err(RecvTimeoutError::Disconnected) => return,
+            Ok(DetectorMessage::Peers(peers)) => detector.follow(shared.clock.now(), peers),
+            Ok(DetectorMessage::Stop) | Err(RecvTimeoutError::Disconnected) => return,
             Err(RecvTimeoutError::Timeout) => check_table(shared, &mut detector),
         }
     }
@@ -55,8 +55,8 @@ fn check_table(shared: &Shared, detector: &mut FailureDetector) {
     detector.set_timeout(shared.core.timeouts().election);
     let heard: Vec<(NodeId, Now)> = shared.contacts.all();
     for (peer, at) in heard {
-        // A suspected peer only returns by `Sign::Heard`, because its time in the table may be
-        // older than the suspicion.
+        // A suspected peer only returns by `DetectorMessage::Heard`, because its time in the table
+        // may be older than the suspicion.
         if detector.counts_as_alive(peer) {
             detector.heard(at, peer);
         }

@@ -10,7 +10,7 @@ use nodesync_base::types::NodeId;
 use nodesync_client::tls::Wire;
 use nodesync_raft::wire::handshake::{self, HandshakeError};
 
-use crate::links::contacts::Sign;
+use crate::links::contacts::DetectorMessage;
 use crate::state::shared::Shared;
 
 /// The longest time for connecting, and for one message of a handshake.
@@ -115,5 +115,5 @@ pub fn refuse<T>(wire: &mut Wire<'_, TcpStream>, error: HandshakeError) -> io::R
 
 /// Reports to the detector that a peer's port refuses connections.
 pub fn gone(shared: &Shared, peer: NodeId) {
-    shared.contacts.tell(Sign::Refused(peer));
+    shared.contacts.tell(DetectorMessage::Refused(peer));
 }

@@ -140,9 +140,16 @@ pub fn hand_over(
     let wire = &mut Wire::new(&stream, &mut tls);
     if let Some((client, driver)) = admit(shared, stream.as_fd(), wire, address, None) {
         let connection = NewConnection { stream, tls, address, counted: shared.clients.connect() };
-        let (id, is_stranger) = (client.id, !driver.profile().is_authenticated);
+        let (id, is_unauthenticated) = (client.id, !driver.profile().is_authenticated);
         let (held, request) = (shared.clients.memory.hold(driver.own_bytes()), None);
-        shared.loops.adopt(MovedClient { connection, id, driver, held, is_stranger, request });
+        shared.loops.adopt(MovedClient {
+            connection,
+            id,
+            driver,
+            held,
+            is_unauthenticated,
+            request,
+        });
     }
     Ok(())
 }

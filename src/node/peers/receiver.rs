@@ -21,7 +21,7 @@ use nodesync_raft::wire::{Frame, FrameReader};
 
 use super::dial::{HANDSHAKE_TIMEOUT, gone, nonce, read_message, refuse};
 use super::group_handshake;
-use crate::clients::strangers::Stranger;
+use crate::clients::unauthenticated::UnauthenticatedGuard;
 use crate::config::{NO_PEERS, PeerAddress};
 use crate::links::link::LinkNote;
 use crate::process::files::IncomingSnapshot;
@@ -48,7 +48,7 @@ pub fn serve(
     shared: &Shared,
     (stream, mut tls): (&TcpStream, Option<Tls>),
     address: SocketAddr,
-    stranger: Stranger,
+    login_guard: UnauthenticatedGuard,
 ) {
     let (wire, mut claimed) = (&mut Wire::new(stream, &mut tls), None);
     let (peer, secret) = match accept(shared, wire, &mut claimed) {
@@ -62,7 +62,7 @@ pub fn serve(
         }
         Err(error) => return log_refusal(shared, address, claimed, &error),
     };
-    drop(stranger);
+    drop(login_guard);
     // The peer is alive. So this node's own link to it need not wait for its back-off, and is
     // replaced if it is old.
     shared.contacts.dialled(shared.clock.now(), peer);

@@ -11,7 +11,7 @@ use nodesync_base::types::NodeId;
 
 use super::sender;
 use crate::config::PeerAddress;
-use crate::links::contacts::Sign;
+use crate::links::contacts::DetectorMessage;
 use crate::links::link::{LinkNote, PeerLink};
 use crate::state::shared::Shared;
 use crate::state::threads::spawn;
@@ -19,7 +19,7 @@ use crate::threading::stop::Fatal;
 
 /// The peers that this node has links to, and their addresses.
 #[derive(Default)]
-pub struct Roster {
+pub struct LinkedPeers {
     revision: Option<u64>,
     addresses: BTreeMap<NodeId, PeerAddress>,
 }
@@ -28,7 +28,7 @@ pub struct Roster {
 ///
 /// # Errors
 /// The system has no thread for a link.
-pub fn follow(shared: &Arc<Shared>, roster: &mut Roster) -> Result<(), Fatal> {
+pub fn follow(shared: &Arc<Shared>, roster: &mut LinkedPeers) -> Result<(), Fatal> {
     let (revision, peers) = shared.core.peers();
     if roster.revision.replace(revision) == Some(revision) {
         return Ok(());
@@ -45,7 +45,7 @@ pub fn follow(shared: &Arc<Shared>, roster: &mut Roster) -> Result<(), Fatal> {
         }
     }
     shared.contacts.follow(shared.clock.now(), &peers);
-    shared.contacts.tell(Sign::Peers(peers));
+    shared.contacts.tell(DetectorMessage::Peers(peers));
     for (id, address) in wanted {
         if roster.addresses.contains_key(&id) {
             continue;

@@ -85,14 +85,14 @@ impl Supervisor {
     ///
     /// # Errors
     /// The thread cannot be started.
-    pub fn feed_in_background(self: &Arc<Self>) -> io::Result<Option<Feeder>> {
+    pub fn feed_in_background(self: &Arc<Self>) -> io::Result<Option<WatchdogThread>> {
         if self.watchdog.is_none() {
             return Ok(None);
         }
         let (supervisor, (end, ended)) = (Arc::clone(self), bounded(1));
         let builder = thread::Builder::new().name("watchdog".into()).stack_size(FEEDER_STACK_BYTES);
         let thread = builder.spawn(move || _ = supervisor.watchdog().next(&ended, || {}))?;
-        Ok(Some(Feeder { end, thread: Some(thread) }))
+        Ok(Some(WatchdogThread { end, thread: Some(thread) }))
     }
 
     /// The watchdog for a thread. If that thread hangs, the manager ends the process.
@@ -105,12 +105,12 @@ impl Supervisor {
 }
 
 /// Feeds the watchdog for as long as this value lives, whatever the other threads do.
-pub struct Feeder {
+pub struct WatchdogThread {
     end: Sender<()>,
     thread: Option<JoinHandle<()>>,
 }
 
-impl Drop for Feeder {
+impl Drop for WatchdogThread {
     fn drop(&mut self) {
         let _ = self.end.send(());
         if let Some(thread) = self.thread.take() {

@@ -18,13 +18,13 @@ use std::{io, mem};
 use crossbeam_channel::{TryRecvError, bounded};
 use nodesync_base::types::Rejected;
 use nodesync_base::types::error_replies::NO_CLUSTER_BACKUP;
-use nodesync_groups::{Delivery, GroupInput, SnapshotBytes};
+use nodesync_groups::{BackupDelivery, GroupInput, SnapshotBytes};
 use nodesync_protocol::Reply;
 
 use super::backup_writer::{self, BackupFormat, NativeFormat, stopping};
 use crate::clients::backup_stream::BackupStream;
 use crate::clients::cluster_backup::ClusterBackup;
-use crate::clients::counted::Counted;
+use crate::clients::counted::CountGuard;
 use crate::clients::registry::{BackupState, ConnectedClient, PendingBackup};
 use crate::state::shared::Shared;
 
@@ -77,7 +77,7 @@ pub fn begin(
 }
 
 /// The stream of a backup, once its length is known.
-pub fn poll(pending: &PendingBackup) -> io::Result<Option<(BackupStream, Counted)>> {
+pub fn poll(pending: &PendingBackup) -> io::Result<Option<(BackupStream, CountGuard)>> {
     match pending.try_recv() {
         Ok(opened) => opened.map(Some),
         Err(TryRecvError::Empty) => Ok(None),
@@ -87,7 +87,7 @@ pub fn poll(pending: &PendingBackup) -> io::Result<Option<(BackupStream, Counted
 
 /// Ends a client's earlier backup, and counts a new backup against [`BACKUPS_MAX`]. An error is the
 /// reply that refuses it.
-fn admit(shared: &Shared, earlier: BackupState) -> Result<Counted, Reply> {
+fn admit(shared: &Shared, earlier: BackupState) -> Result<CountGuard, Reply> {
     if shared.store.applied() == 0 {
         return Err(Reply::error("LOADING this node has no data yet"));
     }
@@ -127,11 +127,11 @@ pub fn prepare_cluster(shared: &Shared, client: &Arc<ConnectedClient>) -> Reply 
     };
     *backup = match cluster.next(Duration::ZERO) {
         None => BackupState::AwaitingCluster(cluster, counted),
-        Some(Delivery::Ready(total)) => {
+        Some(BackupDelivery::Ready(total)) => {
             *backup = BackupState::ReadingCluster(cluster, counted);
             return Reply::Array(vec![Reply::Integer(total.cast_signed())]);
         }
-        Some(Delivery::Failed(reason)) => return cluster_failure(&reason),
+        Some(BackupDelivery::Failed(reason)) => return cluster_failure(&reason),
         // Below feature level 8 a backup holds only one group, as in the releases of those levels.
         Some(_) => {
             drop((backup, counted));
@@ -165,11 +165,11 @@ pub fn read(shared: &Shared, client: &ConnectedClient) -> Reply {
         // The thread that serves this client must not wait for another group.
         BackupState::ReadingCluster(cluster, _) => match cluster.next(Duration::ZERO) {
             None => return Reply::bulk(b""),
-            Some(Delivery::Piece(piece)) => {
+            Some(BackupDelivery::Piece(piece)) => {
                 shared.groups.poke();
                 return Reply::bulk(&piece);
             }
-            Some(Delivery::Failed(reason)) => cluster_failure(&reason),
+            Some(BackupDelivery::Failed(reason)) => cluster_failure(&reason),
             Some(_) => Reply::Null,
         },
         _ => return Reply::error("ERR no backup is open: call BACKUP until it returns an index"),

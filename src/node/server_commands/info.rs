@@ -19,7 +19,7 @@ use nodesync_base::platform::own_process::processor_seconds;
 use nodesync_base::types::{
     Consumer, Database, Index, Level, LinkStatus, NodeId, Progress, Source, join_host_port,
 };
-use nodesync_protocol::{MODULES, Reason, Reply, setting};
+use nodesync_protocol::{DenialReason, MODULES, Reply, setting};
 use nodesync_raft::replica::{PeerStatus, RoleName, Status};
 use nodesync_service::ReplicaLink;
 
@@ -292,7 +292,7 @@ fn clients(shared: &Shared, status: &Status, out: &mut String) {
         .limit
         .map_or("none".to_string(), |files| format!("nofile {files}"));
     line(out, "maxclients_lowered_by", limit);
-    line(out, "maxclients_unauthenticated", shared.connections.limits().strangers);
+    line(out, "maxclients_unauthenticated", shared.connections.limits().unauthenticated);
     let unknown = shared.connections.unauthenticated();
     line(out, "unauthenticated_connections", unknown);
     line(out, "blocked_clients", status.pending.0 + shared.clients.blocked());
@@ -493,11 +493,11 @@ fn stats(shared: &Shared, _: &Status, out: &mut String) {
     let wrong_passwords = clients.wrong_passwords.load(Ordering::Relaxed);
     line(out, "acl_access_denied_auth", wrong_passwords);
     for (name, reason) in [
-        ("acl_access_denied_cmd", Reason::Command),
-        ("acl_access_denied_key", Reason::Key),
-        ("acl_access_denied_channel", Reason::Channel),
-        ("acl_access_denied_db", Reason::Database),
-        ("acl_access_denied_tls_cert", Reason::Certificate),
+        ("acl_access_denied_cmd", DenialReason::Command),
+        ("acl_access_denied_key", DenialReason::Key),
+        ("acl_access_denied_channel", DenialReason::Channel),
+        ("acl_access_denied_db", DenialReason::Database),
+        ("acl_access_denied_tls_cert", DenialReason::Certificate),
     ] {
         line(out, name, shared.server_info.access.refused(reason));
     }

@@ -24,7 +24,7 @@ use nodesync_client::{write_long_request, write_request_around};
 use nodesync_commands::rdb::{Family, payload};
 use nodesync_commands::table::{excerpt, millis_until};
 use nodesync_commands::{Command, Del, Dump, Exec, Ttl, Watch};
-use nodesync_protocol::{Migration, PortableShape, Protocol, Reply};
+use nodesync_protocol::{MigrateRequest, PortableShape, Protocol, Reply};
 use nodesync_service::{Answer, ForwardedRequest, Rendering, Request, RoutedCommand};
 use target::TargetConnection;
 
@@ -50,7 +50,7 @@ const READS_PER_KEY: usize = 4;
 pub fn migrate(
     shared: &Shared,
     client: &Arc<ConnectedClient>,
-    migration: &Arc<Migration>,
+    migration: &Arc<MigrateRequest>,
 ) -> Option<Reply> {
     let mut state = client.migration.lock();
     match mem::replace(&mut *state, MigrationState::Running) {
@@ -72,7 +72,7 @@ pub fn migrate(
 fn begin(
     shared: &Shared,
     client: &Arc<ConnectedClient>,
-    migration: &Arc<Migration>,
+    migration: &Arc<MigrateRequest>,
 ) -> Result<(), String> {
     let too_many = || format!("{MIGRATIONS_MAX} clients of this node run MIGRATE already");
     let counted = shared.clients.migration(MIGRATIONS_MAX).ok_or_else(too_many)?;
@@ -124,7 +124,7 @@ impl PayloadSource {
 struct RunningMigration<'a> {
     shared: &'a Shared,
     client: &'a ConnectedClient,
-    migration: &'a Migration,
+    migration: &'a MigrateRequest,
     waiter: Arc<Waiter>,
     /// The connection to the target, which is made for the first key that exists.
     target: Option<TargetConnection<'a>>,
@@ -135,7 +135,7 @@ struct RunningMigration<'a> {
 }
 
 impl<'a> RunningMigration<'a> {
-    fn new(shared: &'a Shared, client: &'a ConnectedClient, migration: &'a Migration) -> Self {
+    fn new(shared: &'a Shared, client: &'a ConnectedClient, migration: &'a MigrateRequest) -> Self {
         let (waiter, target, error) = (Arc::default(), None, None);
         RunningMigration { shared, client, migration, waiter, target, has_sent: false, error }
     }

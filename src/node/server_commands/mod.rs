@@ -142,7 +142,9 @@ pub fn answer(shared: &Shared, client: &Arc<ConnectedClient>, question: &NodeReq
             shared.core.caches.end_former(client);
             Reply::OK
         }
-        NodeRequest::TrackingInfo { is_called } => shared.core.caches.describe(client, *is_called),
+        NodeRequest::TrackingInfo { has_caching_call } => {
+            shared.core.caches.describe(client, *has_caching_call)
+        }
         NodeRequest::AclFile { saves } => acl_file::answer(shared, *saves),
         NodeRequest::NewPassword { digits } => new_password(*digits),
         NodeRequest::Links { peer, are_cut } => cut_links(shared, *peer, *are_cut),

@@ -19,7 +19,7 @@ use socket2::SockRef;
 use super::shared::Shared;
 use crate::clients::descriptors::RESERVED;
 use crate::clients::registry::ConnectedClient;
-use crate::clients::strangers::TOO_MANY_CLIENTS;
+use crate::clients::unauthenticated::TOO_MANY_CLIENTS;
 
 impl Shared {
     /// The number of clients that may be connected at a time.
@@ -30,7 +30,7 @@ impl Shared {
     /// The number of slots that clients may take now. Links to other groups need descriptors too,
     /// and their number is not known at the start. Redis also counts its cluster's links as
     /// clients.
-    pub fn places(&self) -> usize {
+    pub fn client_slots(&self) -> usize {
         self.maxclients().saturating_sub(self.groups.links.load(Ordering::Relaxed)).max(1)
     }
 
@@ -47,7 +47,7 @@ impl Shared {
 }
 
 /// True if a new connection must be tracked as unauthenticated until it has logged in.
-pub fn is_strange(shared: &Shared) -> bool {
+pub fn starts_unauthenticated(shared: &Shared) -> bool {
     shared.needs_login() || is_crowded(shared)
 }
 
@@ -80,7 +80,7 @@ pub fn audit_handshake(
 /// True if a new connection must send its first byte soon. Beyond `--maxclients`, the remaining
 /// slots are for peers, and silent connections must not take them.
 pub fn is_crowded(shared: &Shared) -> bool {
-    shared.clients.connections() > shared.places()
+    shared.clients.connections() > shared.client_slots()
 }
 
 /// True if a connection has come to `--sentinel-port`.
@@ -100,7 +100,7 @@ pub fn admit(
     address: SocketAddr,
     certified_names: Option<Vec<String>>,
 ) -> Option<(Arc<ConnectedClient>, Connection)> {
-    let max = shared.places();
+    let max = shared.client_slots();
     // Slots beyond `max` are for peers, which have up to two connections each. Unauthenticated
     // connections are closed when a peer needs a slot, but other connections stay. So if the
     // staying ones use the peers' slots, admit no client, even if fewer than `max` are registered.

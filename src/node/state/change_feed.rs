@@ -7,7 +7,7 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use nodesync_base::types::Index;
-use nodesync_service::{Compacted, Feed, Page, RedisReplicas, ReplicaNews};
+use nodesync_service::{Compacted, Feed, FeedPage, RedisReplicas, ReplicaEvent};
 use nodesync_store::{Change, Store, Writer};
 use parking_lot::{Mutex, RwLock};
 
@@ -68,7 +68,7 @@ impl ChangeFeed {
     }
 
     /// A page of the changes after `since`, for a client. `None` if the feed is off.
-    pub fn page(&self, since: Option<Index>, count: usize) -> Option<Result<Page, Compacted>> {
+    pub fn page(&self, since: Option<Index>, count: usize) -> Option<Result<FeedPage, Compacted>> {
         let feed = self.feed.read();
         feed.is_on().then(|| feed.page(since, count))
     }
@@ -78,7 +78,7 @@ impl ChangeFeed {
         &self,
         since: Option<Index>,
         count: usize,
-    ) -> Option<Result<Page, Compacted>> {
+    ) -> Option<Result<FeedPage, Compacted>> {
         // A replica's first call comes before its full copy, so each entry after that has deltas.
         self.feeds_replicas.store(true, Ordering::Relaxed);
         let feed = self.feed.read();
@@ -100,7 +100,7 @@ impl ChangeFeed {
     pub fn update_replicas<T>(
         &self,
         update: impl FnOnce(&mut RedisReplicas) -> T,
-    ) -> (T, Option<ReplicaNews>) {
+    ) -> (T, Option<ReplicaEvent>) {
         let mut replicas = self.redis_replicas.lock();
         (update(&mut replicas), replicas.take_news())
     }

@@ -9,13 +9,15 @@ use std::sync::atomic::Ordering;
 use std::time::Instant;
 
 use crate::clients::descriptors::ConnectionLimits;
-use crate::clients::strangers::{Place, Stranger, Strangers};
+use crate::clients::unauthenticated::{
+    ConnectionHandle, UnauthenticatedConnections, UnauthenticatedGuard,
+};
 
 /// The limits on connections, and the unauthenticated connections.
 pub struct ConnectionSlots {
     limits: ConnectionLimits,
-    awaiting_login: Strangers,
-    awaiting_http_request: Strangers,
+    awaiting_login: UnauthenticatedConnections,
+    awaiting_http_request: UnauthenticatedConnections,
 }
 
 impl ConnectionSlots {
@@ -25,11 +27,12 @@ impl ConnectionSlots {
         http_waiting_max: usize,
         has_open_discovery: bool,
     ) -> ConnectionSlots {
-        let max = limits.strangers;
+        let max = limits.unauthenticated;
         ConnectionSlots {
             limits,
-            awaiting_login: Strangers::new(max).with_open_discovery(has_open_discovery),
-            awaiting_http_request: Strangers::new(http_waiting_max.min(max)),
+            awaiting_login: UnauthenticatedConnections::new(max)
+                .with_open_discovery(has_open_discovery),
+            awaiting_http_request: UnauthenticatedConnections::new(http_waiting_max.min(max)),
         }
     }
 
@@ -39,13 +42,23 @@ impl ConnectionSlots {
     }
 
     /// Tracks a connection until it has authenticated. The caller then drops the result.
-    pub fn await_login(&self, now: Instant, address: IpAddr, place: Place) -> Stranger {
-        self.awaiting_login.take_in(now, address, place)
+    pub fn await_login(
+        &self,
+        now: Instant,
+        address: IpAddr,
+        place: ConnectionHandle,
+    ) -> UnauthenticatedGuard {
+        self.awaiting_login.register(now, address, place)
     }
 
     /// Tracks an HTTP connection until its request has arrived. The caller then drops the result.
-    pub fn await_http_request(&self, now: Instant, address: IpAddr, place: Place) -> Stranger {
-        self.awaiting_http_request.take_in(now, address, place)
+    pub fn await_http_request(
+        &self,
+        now: Instant,
+        address: IpAddr,
+        place: ConnectionHandle,
+    ) -> UnauthenticatedGuard {
+        self.awaiting_http_request.register(now, address, place)
     }
 
     /// The number of connections that have yet to authenticate.

@@ -26,7 +26,7 @@ use nodesync_base::types::{
     Entry, Index, Key, Level, MemberChange, Members, NodeId, Rejected, Relayed, RequestId,
     SnapshotMeta, Stamp, Term, Unchangeable, UnixTime, Unknown, Version, Write,
 };
-use nodesync_groups::Facts;
+use nodesync_groups::GroupStatus;
 use nodesync_raft::replica::greeting::Objection;
 use nodesync_raft::replica::timeouts::Timeouts;
 use nodesync_raft::replica::{
@@ -42,7 +42,7 @@ use parking_lot::Mutex;
 use smallvec::SmallVec;
 
 use super::queues::{ApplyJob, Queues, WalWork};
-use crate::clients::caches::Caches;
+use crate::clients::caches::ClientTracking;
 use crate::clients::pops::BlockedClients;
 use crate::clients::waits::Waits;
 use crate::links::link::{LinkNote, PeerLink};
@@ -68,7 +68,7 @@ pub struct Core {
     clock: Clock,
     store: Arc<Store>,
     /// The keys that this node's clients cache.
-    pub caches: Caches,
+    pub caches: ClientTracking,
     /// The clients that wait for an event.
     pub waits: Arc<Waits>,
     /// The clients that are blocked in BLPOP and similar commands.
@@ -178,7 +178,7 @@ impl Core {
         queues: Queues,
         clock: Clock,
         store: Arc<Store>,
-        caches: Caches,
+        caches: ClientTracking,
         stop: Arc<Stop>,
     ) -> Core {
         let leader = AtomicU64::new(NO_LEADER);
@@ -460,8 +460,8 @@ impl Core {
     }
 
     /// What this node knows of its Raft group. The addresses of founding members may be missing.
-    pub fn facts(&self) -> Facts {
-        Facts::of(self.shell.lock().replica())
+    pub fn facts(&self) -> GroupStatus {
+        GroupStatus::of(self.shell.lock().replica())
     }
 
     /// Answers the clients whose requests the store has applied.

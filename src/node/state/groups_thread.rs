@@ -12,7 +12,7 @@ use std::{fmt, io};
 use mio::Waker;
 use nodesync_base::types::{GroupId, Level, Unknown};
 use nodesync_client::tls::Tls;
-use nodesync_groups::{GroupInput, Picture};
+use nodesync_groups::{ClusterTopology, GroupInput};
 use nodesync_raft::wire::handshake::Secret;
 use nodesync_service::{Answer, Answers, ForwardedRequest, Forwarder, ReplyTo, Ticket};
 use parking_lot::Mutex;
@@ -72,7 +72,7 @@ pub struct GroupsThread {
     /// The number of open links.
     pub links: AtomicUsize,
     /// This node's view of the groups. `None` in a cluster of one group.
-    pub picture: Mutex<Option<Picture>>,
+    pub picture: Mutex<Option<ClusterTopology>>,
 }
 
 impl GroupsThread {

@@ -9,14 +9,14 @@ use std::thread::JoinHandle;
 use nodesync_base::types::NodeId;
 use parking_lot::Mutex;
 
-use crate::links::cuts::Cuts;
-use crate::links::refusals::Refusals;
+use crate::links::cuts::CutLinks;
+use crate::links::refusals::HandshakeFailures;
 
 /// The refused links, the cut links, and the threads of all links.
 #[derive(Default)]
 pub struct LinkRecords {
-    refusals: Refusals,
-    cuts: Cuts,
+    refusals: HandshakeFailures,
+    cuts: CutLinks,
     /// Includes the threads that have ended.
     threads: Mutex<Vec<JoinHandle<()>>>,
 }

@@ -11,7 +11,7 @@ use nodesync_raft::replica::{Input, Status};
 use nodesync_store::{HeapUse, StoreMemory};
 
 use super::shared::Shared;
-use crate::monitoring::samples::Moment;
+use crate::monitoring::samples::ChartSample;
 use crate::process::memory::{MemoryLimits, MemoryParts};
 
 impl Shared {
@@ -90,7 +90,7 @@ impl Shared {
         self.samples.memory_peak.note(memory_bytes);
         self.lag(status);
         self.statistics.sample();
-        self.samples.history.note(now, || Moment {
+        self.samples.history.note(now, || ChartSample {
             at: now,
             commands: self.statistics.total().distribution(),
             sync: self.core.stages.sync.distribution(),

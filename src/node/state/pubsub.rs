@@ -45,8 +45,10 @@ use parking_lot::RwLock;
 
 use super::declarations::announced;
 use super::shared::Shared;
-use super::subscriptions::{Audience, ClientListeners, ClientSubscriptions, Sent};
-use crate::clients::pushes::Said;
+use super::subscriptions::{
+    ClientListeners, ClientSubscriptions, OutgoingSequence, SubscriberScope,
+};
+use crate::clients::pushes::SharedPush;
 
 /// Sends commands to the clients that use MONITOR. `address` is that of the client that has sent
 /// them, if it is connected to this node. Commands of scripts show `lua` instead.
@@ -124,7 +126,7 @@ pub fn mark_entry(shared: &Shared, entry: Index, is_awaited: bool) {
     }
 }
 
-fn send_marker(shared: &Shared, sent: &mut Sent) {
+fn send_marker(shared: &Shared, sent: &mut OutgoingSequence) {
     if let Some(publication) = sent.marker.take().map(Marker::to_note) {
         shared.core.relay(&Arc::new(Relayed { boot: shared.boot.id(), number: 0, publication }));
     }
@@ -146,7 +148,10 @@ pub fn release_overdue(shared: &Shared) {
 }
 
 /// Changes the held messages, and delivers those whose turn has come.
-fn change_order(shared: &Shared, change: impl FnOnce(&mut MessageOrder<(Audience, Publication)>)) {
+fn change_order(
+    shared: &Shared,
+    change: impl FnOnce(&mut MessageOrder<(SubscriberScope, Publication)>),
+) {
     let mut order = shared.pubsub.order.lock();
     change(&mut order);
     order.release(shared.clock.now(), &mut |(audience, message)| {
@@ -220,7 +225,7 @@ pub fn announce(shared: &Shared, event: &Publication) {
 
 /// Makes this node's clients of StackExchange.Redis read the roles of the nodes again.
 pub fn remind_of_roles(shared: &Shared) {
-    let said = Said::new(Push::role_reminder(), &shared.clients.memory);
+    let said = SharedPush::new(Push::role_reminder(), &shared.clients.memory);
     for client in shared.clients.list() {
         if client.latest().1.takes_role_reminders() {
             client.tell(&said, shared.server_info.limits.push_bytes_max);
@@ -248,7 +253,7 @@ pub fn relayed(shared: &Shared, from: NodeId, relayed: &Relayed) {
     }
     let mut heard = shared.pubsub.heard.lock();
     if heard.is_news(from, relayed) {
-        deliver_in_order(shared, Some(from), Audience::All, &relayed.publication);
+        deliver_in_order(shared, Some(from), SubscriberScope::All, &relayed.publication);
     }
 }
 
@@ -282,12 +287,12 @@ pub fn close_keyspace_listeners(shared: &Shared) {
 
 /// Delivers a keyspace notification of another group to the listeners on this node.
 pub fn deliver_notification(shared: &Shared, publication: &Publication) {
-    deliver_in_order(shared, None, Audience::OfKeyspace, publication);
+    deliver_in_order(shared, None, SubscriberScope::OfKeyspace, publication);
 }
 
 /// Delivers a message to the listeners on this node. Returns their number.
 pub fn deliver(shared: &Shared, publication: &Publication) -> usize {
-    deliver_in_order(shared, None, Audience::All, publication)
+    deliver_in_order(shared, None, SubscriberScope::All, publication)
 }
 
 /// Delivers a message after the held messages from the same sender. Returns its number of
@@ -295,7 +300,7 @@ pub fn deliver(shared: &Shared, publication: &Publication) -> usize {
 fn deliver_in_order(
     shared: &Shared,
     from: Option<NodeId>,
-    audience: Audience,
+    audience: SubscriberScope,
     publication: &Publication,
 ) -> usize {
     if !shared.pubsub.is_holding.load(Ordering::Acquire) {
@@ -307,14 +312,14 @@ fn deliver_in_order(
     count
 }
 
-fn deliver_now(shared: &Shared, audience: Audience, publication: &Publication) -> usize {
+fn deliver_now(shared: &Shared, audience: SubscriberScope, publication: &Publication) -> usize {
     // A node of an older release lets its clients and scripts publish on these channels.
     if publication.sentinel_channel().is_some() {
         return 0;
     }
     let table = match audience {
-        Audience::All => &*shared.pubsub.subscriptions,
-        Audience::OfKeyspace => &shared.pubsub.of_keyspace,
+        SubscriberScope::All => &*shared.pubsub.subscriptions,
+        SubscriberScope::OfKeyspace => &shared.pubsub.of_keyspace,
     };
     tell(shared, table, |subscriptions, tell| subscriptions.publish(publication, tell))
 }
@@ -328,7 +333,7 @@ fn tell<T>(
     let (memory, bytes_max) = (&shared.clients.memory, shared.server_info.limits.push_bytes_max);
     let mut closed = Vec::new();
     let result = say(&table.read(), &mut |push, listeners| {
-        let said = Said::new(push, memory);
+        let said = SharedPush::new(push, memory);
         closed.extend(listeners.values().filter(|client| !client.tell(&said, bytes_max)).cloned());
     });
     for client in closed {

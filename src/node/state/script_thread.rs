@@ -12,8 +12,8 @@ use nodesync_base::clock::{Clock, Now};
 use nodesync_base::types::libraries::Libraries;
 use nodesync_base::types::{Proposal, Rejected};
 use nodesync_groups::GroupInput;
-use nodesync_protocol::{Job, JobAfter, JobEnd, Reply};
-use nodesync_script_runs::Task;
+use nodesync_protocol::{Job, JobEnd, JobPredecessor, Reply};
+use nodesync_script_runs::ScriptTask;
 use nodesync_script_runs::speculation::Speculation;
 use nodesync_service::{Answer, Delegate, Ticket};
 use parking_lot::{Condvar, Mutex};
@@ -129,7 +129,7 @@ impl ScriptThread {
     pub fn submit(&self, now: Now, owner: JobOwner, job: Job) {
         // Results must stay in order: the client would mistake an early refusal for the result of
         // its earlier job.
-        let may_end_now = !matches!(job.after, Some(JobAfter::Job(_)));
+        let may_end_now = !matches!(job.after, Some(JobPredecessor::Job(_)));
         let staged = self.mailbox.try_stage(owner, |mail, owner| {
             mail.steps += job.steps.len();
             mail.jobs.push((now, owner, job));
@@ -173,12 +173,12 @@ impl ScriptThread {
     }
 
     /// Records the task that the interpreter begins, or `None` when it becomes idle.
-    pub fn set_task(&self, clock: &Clock, task: Option<Task<'_>>) {
+    pub fn set_task(&self, clock: &Clock, task: Option<ScriptTask<'_>>) {
         let (state, function) = match task {
             None => (IDLE, None),
-            Some(Task::Script) => (RUNNING, None),
-            Some(Task::Load) => (RUNNING_FUNCTION, None),
-            Some(Task::Function(call)) => {
+            Some(ScriptTask::Script) => (RUNNING, None),
+            Some(ScriptTask::Load) => (RUNNING_FUNCTION, None),
+            Some(ScriptTask::Function(call)) => {
                 let cut = |word: &[u8]| word[..word.len().min(SHOWN_MAX.1)].to_vec();
                 let words = call.words().take(SHOWN_MAX.0).map(cut).collect();
                 (RUNNING_FUNCTION, Some((clock.now(), words)))

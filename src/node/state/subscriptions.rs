@@ -9,9 +9,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 
 use nodesync_base::types::{Publication, Value};
-use nodesync_protocol::{EventClasses, Listening, Reply, ShardNode};
+use nodesync_protocol::{EventClasses, Reply, ShardNode, SubscriptionChange};
 use nodesync_service::{
-    Heard, Listeners, Marker, MasterWatch, MessageOrder, SentinelHosts, SubscribersQuery,
+    DuplicateFilter, Listeners, Marker, MasterWatch, MessageOrder, SentinelHosts, SubscribersQuery,
     Subscriptions, keyspace_topics,
 };
 use parking_lot::{Mutex, RwLock};
@@ -33,7 +33,7 @@ pub struct AnnouncedMaster {
 
 /// The position in the sequence of pub/sub messages that this node sends directly to its peers.
 #[derive(Default)]
-pub(super) struct Sent {
+pub(super) struct OutgoingSequence {
     /// The number of the latest message.
     pub number: u64,
     /// The marker that must precede the next message.
@@ -42,7 +42,7 @@ pub(super) struct Sent {
 
 /// The subscribers that a message is for.
 #[derive(Clone, Copy)]
-pub(super) enum Audience {
+pub(super) enum SubscriberScope {
     All,
     /// The subscribers that get the keyspace notifications of other groups.
     OfKeyspace,
@@ -66,14 +66,14 @@ pub struct PubSub {
     /// True while a client uses MONITOR. Every batch of commands reads this flag.
     is_monitored: AtomicBool,
     /// Locked until a message is queued on all links, so that all peers get the same order.
-    pub(super) sent: Mutex<Sent>,
+    pub(super) sent: Mutex<OutgoingSequence>,
     /// The messages that wait for earlier ones. Locked until the subscribers have the released
     /// messages.
-    pub(super) order: Mutex<MessageOrder<(Audience, Publication)>>,
+    pub(super) order: Mutex<MessageOrder<(SubscriberScope, Publication)>>,
     /// True while `order` holds messages back. Otherwise a message needs no lock.
     pub(super) is_holding: AtomicBool,
     /// Locked until the listeners have the message, which keeps the order of messages.
-    pub(super) heard: Mutex<Heard>,
+    pub(super) heard: Mutex<DuplicateFilter>,
     /// The classes of keyspace notifications: `notify-keyspace-events`.
     pub(super) events: AtomicU32,
     /// The number of clients closed since the start because they did not read their messages.
@@ -87,13 +87,13 @@ impl PubSub {
     pub fn listen(
         &self,
         client: &Arc<ConnectedClient>,
-        listening: &Listening,
+        listening: &SubscriptionChange,
         memory: &ClientMemory,
     ) {
         if listening.topics.is_empty() {
             return;
         }
-        let change = |table: &mut ClientSubscriptions, listening: &Listening| {
+        let change = |table: &mut ClientSubscriptions, listening: &SubscriptionChange| {
             let before = table.own_bytes();
             let bytes = table.change(client.id, client, listening);
             let (old, new) = if listening.begins { (0, bytes) } else { (bytes, 0) };

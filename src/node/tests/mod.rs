@@ -31,7 +31,7 @@ use nodesync_service::{Answer, CommandClassifier, Request, Shell};
 use nodesync_store::Writer;
 use parking_lot::RwLock;
 
-use crate::clients::caches::Caches;
+use crate::clients::caches::ClientTracking;
 use crate::clients::registry::Clients;
 use crate::state::core::Core;
 use crate::state::queues::Queues;
@@ -211,7 +211,8 @@ fn follower() -> Core {
         drain: bounded(1).0,
     };
     let store = Writer::new().store();
-    let caches = Caches::new(Clients::new(0, nodesync_store::Writer::new().store()).memory, 0);
+    let caches =
+        ClientTracking::new(Clients::new(0, nodesync_store::Writer::new().store()).memory, 0);
     let shell = Shell::new(replica, Arc::clone(&store));
     Core::new(shell, queues, clock, store, caches, Arc::default())
 }

@@ -11,7 +11,7 @@ use crossbeam_channel::RecvTimeoutError;
 use nodesync_client::tls::Wire;
 
 use super::request::Request;
-use super::{COMMON_HEADERS, Timed, allow, allowed_origin, report};
+use super::{COMMON_HEADERS, DeadlineSocket, allow, allowed_origin, report};
 use crate::state::shared::Shared;
 
 /// The interval between two `state` events.
@@ -24,7 +24,7 @@ const BEGINNING: &str = "retry: 500\n\n";
 /// Then the browser connects again, and its rights are checked again.
 pub fn stream(
     shared: &Shared,
-    wire: &mut Wire<'_, Timed<'_>>,
+    wire: &mut Wire<'_, DeadlineSocket<'_>>,
     request: &Request,
     users: u64,
 ) -> io::Result<()> {

@@ -22,14 +22,14 @@ const HIGH_BIT: u8 = 0x80;
 
 /// Why a WebSocket ends, with the codes of §7.4.1.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum End {
+pub enum CloseCode {
     Normal = 1000,
     Invalid = 1002,
     NotBinary = 1003,
     TooLong = 1009,
 }
 
-impl End {
+impl CloseCode {
     /// Appends a close frame with this code.
     pub fn write(self, out: &mut Vec<u8>) {
         write(CLOSE, &(self as u16).to_be_bytes(), out);
@@ -74,7 +74,7 @@ impl WebSocketDecoder {
     ///
     /// # Errors
     /// The client has closed the WebSocket, or has broken a rule.
-    pub fn read(&mut self, mut bytes: &[u8], content: &mut Vec<u8>) -> Result<(), End> {
+    pub fn read(&mut self, mut bytes: &[u8], content: &mut Vec<u8>) -> Result<(), CloseCode> {
         loop {
             let Some(frame) = &mut self.frame else {
                 let Some((byte, rest)) = bytes.split_first() else { return Ok(()) };
@@ -92,7 +92,7 @@ impl WebSocketDecoder {
             }
             let control = std::mem::take(&mut self.control);
             match frame.kind {
-                CLOSE => return Err(End::Normal),
+                CLOSE => return Err(CloseCode::Normal),
                 PING => self.ping = Some(control),
                 _ => {}
             }
@@ -101,10 +101,10 @@ impl WebSocketDecoder {
     }
 
     /// The frame that `head` begins (§5.2). `None` if the head is not complete.
-    fn take_head(&mut self) -> Result<Option<FrameHeader>, End> {
+    fn take_head(&mut self) -> Result<Option<FrameHeader>, CloseCode> {
         let [first, second, ref rest @ ..] = self.head[..] else { return Ok(None) };
         // §5.1: a client masks every frame.
-        let short_len = second.checked_sub(HIGH_BIT).ok_or(End::Invalid)?;
+        let short_len = second.checked_sub(HIGH_BIT).ok_or(CloseCode::Invalid)?;
         let len_bytes = match short_len {
             126 => 2,
             127 => 8,
@@ -117,16 +117,16 @@ impl WebSocketDecoder {
         // No extension was agreed on, so a reserved bit makes the kind unknown.
         let (is_last, kind) = (first & HIGH_BIT != 0, first & !HIGH_BIT);
         match kind {
-            TEXT => return Err(End::NotBinary),
+            TEXT => return Err(CloseCode::NotBinary),
             // §5.4: inside a message only continuations may follow, and outside a message none.
             BINARY | CONTINUATION if self.is_in_message == (kind == CONTINUATION) => {
                 self.is_in_message = !is_last;
             }
             CLOSE | PING | PONG if is_last && len <= CONTROL_BYTES_MAX => {}
-            _ => return Err(End::Invalid),
+            _ => return Err(CloseCode::Invalid),
         }
         if len > FRAME_BYTES_MAX {
-            return Err(End::TooLong);
+            return Err(CloseCode::TooLong);
         }
         self.head.clear();
         Ok(Some(FrameHeader { kind, mask, bytes_left: len as usize }))
@@ -167,15 +167,15 @@ mod tests {
     #[test]
     fn a_frame_against_the_rules_ends_the_stream() {
         for (bytes, end) in [
-            (masked(0x88, b""), End::Normal),
-            (b"\x82\x01a".to_vec(), End::Invalid),
-            (masked(0x81, b"a"), End::NotBinary),
-            (masked(0xc2, b"a"), End::Invalid),
-            (masked(0x80, b"a"), End::Invalid),
-            ([masked(0x02, b""), masked(0x82, b"a")].concat(), End::Invalid),
-            (masked(0x09, b"a"), End::Invalid),
-            (masked(0x89, &[0; 126]), End::Invalid),
-            ([&[0x82][..], &[0xff; 13]].concat(), End::TooLong),
+            (masked(0x88, b""), CloseCode::Normal),
+            (b"\x82\x01a".to_vec(), CloseCode::Invalid),
+            (masked(0x81, b"a"), CloseCode::NotBinary),
+            (masked(0xc2, b"a"), CloseCode::Invalid),
+            (masked(0x80, b"a"), CloseCode::Invalid),
+            ([masked(0x02, b""), masked(0x82, b"a")].concat(), CloseCode::Invalid),
+            (masked(0x09, b"a"), CloseCode::Invalid),
+            (masked(0x89, &[0; 126]), CloseCode::Invalid),
+            ([&[0x82][..], &[0xff; 13]].concat(), CloseCode::TooLong),
         ] {
             let mut content = Vec::new();
             assert_eq!(

@@ -10,7 +10,7 @@ use nodesync_raft::replica::RoleName;
 
 use super::Response;
 use crate::health::{self, Condition, ConditionKind, Report};
-use crate::monitoring::stages::Times;
+use crate::monitoring::stages::StageHistogram;
 use crate::server_commands::info;
 use crate::server_commands::info::groups::groups;
 use crate::state::shared::Shared;
@@ -195,7 +195,7 @@ impl MetricsText {
         const NAME: &str = "stage_duration_seconds";
         self.head(NAME, "histogram", "Time of strong writes by stage.");
         for (stage, times) in shared.core.stages.all() {
-            let times: &Times = times;
+            let times: &StageHistogram = times;
             let buckets: Vec<(u64, u64)> = times
                 .cumulated()
                 .filter(|(end, _)| end.trailing_zeros().is_multiple_of(2))

@@ -47,18 +47,18 @@ use std::time::{Duration, Instant};
 use nodesync_base::clock::wall_micros;
 use nodesync_base::types::UnixTime;
 use nodesync_client::tls::{Tls, Wire};
-use nodesync_protocol::Visit;
+use nodesync_protocol::HttpAccess;
 use nodesync_service::wrong_password_delay;
 
 use crate::clients::lingering::close_gently;
-use crate::clients::strangers::{Place, Stranger};
-use crate::monitoring::watchers::Connection;
+use crate::clients::unauthenticated::{ConnectionHandle, UnauthenticatedGuard};
+use crate::monitoring::watchers::HttpConnectionGuard;
 use crate::server_commands::info::groups::{GroupView, groups};
 use crate::server_commands::info::host_and_port;
 use crate::state::shared::Shared;
-pub use receive::Timed;
-use receive::{Arrival, Requests};
-use request::{Refusal, Request};
+pub use receive::DeadlineSocket;
+use receive::{HttpRequests, NextRequest};
+use request::{HttpError, Request};
 
 /// The most connections that are served at a time, not counting health checks.
 const CONNECTIONS_MAX: usize = 64;
@@ -89,14 +89,14 @@ impl Response {
 }
 
 /// Registers a connection that waits for a request. If too many wait, closes the oldest.
-pub fn waiting(shared: &Shared, socket: &Arc<TcpStream>, address: IpAddr) -> Stranger {
-    let place = Place::Socket { stream: Arc::downgrade(socket), tell: false };
+pub fn waiting(shared: &Shared, socket: &Arc<TcpStream>, address: IpAddr) -> UnauthenticatedGuard {
+    let place = ConnectionHandle::Socket { stream: Arc::downgrade(socket), tell: false };
     shared.connections.await_http_request(Instant::now(), address, place)
 }
 
 /// Serves a connection until either side ends it.
 pub fn serve(shared: &Shared, socket: &Arc<TcpStream>, mut tls: Option<Tls>, address: SocketAddr) {
-    let timed = Timed::new(socket);
+    let timed = DeadlineSocket::new(socket);
     let wire = Wire::new(&timed, &mut tls);
     let is_authorized = !shared.needs_login();
     let (waiting, connection) = (None, None);
@@ -112,28 +112,28 @@ pub fn serve(shared: &Shared, socket: &Arc<TcpStream>, mut tls: Option<Tls>, add
 /// An HTTP connection, on the thread that serves it.
 struct HttpConnection<'a> {
     shared: &'a Shared,
-    wire: Wire<'a, Timed<'a>>,
+    wire: Wire<'a, DeadlineSocket<'a>>,
     socket: &'a Arc<TcpStream>,
     address: SocketAddr,
     /// True if the client has shown a password, or needs none.
     is_authorized: bool,
     /// Set while the connection waits for a request.
-    waiting: Option<Stranger>,
+    waiting: Option<UnauthenticatedGuard>,
     /// Set while the connection counts against [`CONNECTIONS_MAX`].
-    connection: Option<Connection>,
+    connection: Option<HttpConnectionGuard>,
 }
 
 impl HttpConnection<'_> {
     fn run(&mut self) -> io::Result<()> {
-        let mut requests = Requests::default();
+        let mut requests = HttpRequests::default();
         while !self.shared.stop.is_set() {
             self.waiting = Some(waiting(self.shared, self.socket, self.address.ip()));
             match requests.next(&mut self.wire)? {
-                Arrival::End => return Ok(()),
-                Arrival::Bad(Refusal { status, reason }) => {
+                NextRequest::End => return Ok(()),
+                NextRequest::Bad(HttpError { status, reason }) => {
                     return self.answer(None, &Response::text(status, reason), false);
                 }
-                Arrival::Request(request) => {
+                NextRequest::Request(request) => {
                     self.waiting = None;
                     if !self.respond(&request)? {
                         return Ok(());
@@ -149,8 +149,8 @@ impl HttpConnection<'_> {
     /// a slot again.
     fn end(&mut self) -> io::Result<()> {
         self.connection = None;
-        let take_in = || waiting(self.shared, self.socket, self.address.ip());
-        self.waiting.get_or_insert_with(take_in);
+        let register = || waiting(self.shared, self.socket, self.address.ip());
+        self.waiting.get_or_insert_with(register);
         self.wire.end();
         close_gently(self.socket)
     }
@@ -193,20 +193,25 @@ impl HttpConnection<'_> {
         let command = if path.starts_with("/lab/") { "shutdown" } else { "info" };
         let login = request.login.as_ref().map(|(name, password)| (&name[..], &password[..]));
         let now = UnixTime(wall_micros() / 1000);
-        match Visit::judge(&self.shared.server_info, login, command, now, &self.address.to_string())
-        {
-            Visit::Welcome => {
+        match HttpAccess::judge(
+            &self.shared.server_info,
+            login,
+            command,
+            now,
+            &self.address.to_string(),
+        ) {
+            HttpAccess::Allowed => {
                 self.is_authorized = true;
                 return None;
             }
-            Visit::Loading => return Some(Response::text("503 Service Unavailable", LOADING)),
-            Visit::Denied => {
+            HttpAccess::Loading => return Some(Response::text("503 Service Unavailable", LOADING)),
+            HttpAccess::Denied => {
                 let text = format!("this user may not call {}\n", command.to_uppercase());
                 return Some(Response::text("403 Forbidden", text));
             }
-            Visit::Unknown => {}
+            HttpAccess::Unauthenticated => {}
             // Delay the response after a wrong password, as AUTH does: it slows down guessing.
-            Visit::WrongPassword => {
+            HttpAccess::WrongPassword => {
                 self.shared.note_wrong_password(self.address.ip());
                 self.shared.stop.wait_for(wrong_password_delay(1));
             }

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 
 use nodesync_client::tls::{Peek, Wire};
 
-use super::request::{Refusal, Request, parse};
+use super::request::{HttpError, Request, parse};
 
 /// A connection is closed after this time without another request.
 const IDLE_MAX: Duration = Duration::from_secs(30);
@@ -22,15 +22,15 @@ const HEAD_MAX: Duration = Duration::from_secs(10);
 const HEAD_BYTES_MAX: usize = 16 << 10;
 
 /// A blocking socket whose reads all end at one deadline.
-pub struct Timed<'a> {
+pub struct DeadlineSocket<'a> {
     socket: &'a TcpStream,
     deadline: Cell<Instant>,
 }
 
-impl Timed<'_> {
+impl DeadlineSocket<'_> {
     /// Wraps a socket, with the deadline for the first request's head.
-    pub fn new(socket: &TcpStream) -> Timed<'_> {
-        Timed { socket, deadline: Cell::new(Instant::now() + HEAD_MAX) }
+    pub fn new(socket: &TcpStream) -> DeadlineSocket<'_> {
+        DeadlineSocket { socket, deadline: Cell::new(Instant::now() + HEAD_MAX) }
     }
 
     fn allow(&self, time: Duration) {
@@ -49,21 +49,21 @@ impl Timed<'_> {
     }
 }
 
-impl Peek for Timed<'_> {
+impl Peek for DeadlineSocket<'_> {
     fn peek(&self, bytes: &mut [u8]) -> io::Result<usize> {
         self.limit()?;
         self.socket.peek(bytes)
     }
 }
 
-impl Read for &Timed<'_> {
+impl Read for &DeadlineSocket<'_> {
     fn read(&mut self, bytes: &mut [u8]) -> io::Result<usize> {
         self.limit()?;
         { self.socket }.read(bytes)
     }
 }
 
-impl Write for &Timed<'_> {
+impl Write for &DeadlineSocket<'_> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         { self.socket }.write(bytes)
     }
@@ -79,34 +79,34 @@ impl Write for &Timed<'_> {
 
 /// The result of waiting for a request.
 #[derive(Debug)]
-pub enum Arrival {
+pub enum NextRequest {
     Request(Request),
     /// An invalid or incomplete request.
-    Bad(Refusal),
+    Bad(HttpError),
     /// The other end has closed, or has been silent for too long.
     End,
 }
 
 /// Reads the HTTP requests of one connection.
-pub struct Requests {
+pub struct HttpRequests {
     received: Vec<u8>,
     /// True after the first request.
     is_further: bool,
     head_max: Duration,
 }
 
-impl Default for Requests {
-    fn default() -> Requests {
-        Requests { received: Vec::new(), is_further: false, head_max: HEAD_MAX }
+impl Default for HttpRequests {
+    fn default() -> HttpRequests {
+        HttpRequests { received: Vec::new(), is_further: false, head_max: HEAD_MAX }
     }
 }
 
-impl Requests {
+impl HttpRequests {
     /// Waits for the next request.
     ///
     /// # Errors
     /// The errors of the socket.
-    pub fn next(&mut self, wire: &mut Wire<'_, Timed<'_>>) -> io::Result<Arrival> {
+    pub fn next(&mut self, wire: &mut Wire<'_, DeadlineSocket<'_>>) -> io::Result<NextRequest> {
         // The first request is never idle: its first bytes have already come.
         let is_idle = std::mem::replace(&mut self.is_further, true) && self.received.is_empty();
         wire.socket.allow(if is_idle { IDLE_MAX } else { self.head_max });
@@ -114,7 +114,7 @@ impl Requests {
             match parse(&self.received) {
                 Ok(Some((request, len))) => {
                     self.received.drain(..len);
-                    return Ok(Arrival::Request(request));
+                    return Ok(NextRequest::Request(request));
                 }
                 Ok(None) if self.received.len() >= HEAD_BYTES_MAX => {
                     let has_line = self.received.contains(&b'\n');
@@ -125,7 +125,7 @@ impl Requests {
             }
             let mut bytes = [0; 4096];
             match wire.read(&mut bytes) {
-                Ok(0) => return Ok(Arrival::End),
+                Ok(0) => return Ok(NextRequest::End),
                 Ok(len) => {
                     // The first byte of a further request: its own deadline begins.
                     if is_idle && self.received.is_empty() {
@@ -136,7 +136,7 @@ impl Requests {
                 Err(error) if error.kind() == ErrorKind::Interrupted => {}
                 Err(error) if error.kind() == ErrorKind::WouldBlock => {
                     let is_silent = self.received.is_empty();
-                    return Ok(if is_silent { Arrival::End } else { self.refuse(LATE) });
+                    return Ok(if is_silent { NextRequest::End } else { self.refuse(LATE) });
                 }
                 Err(error) => return Err(error),
             }
@@ -144,17 +144,17 @@ impl Requests {
     }
 
     /// Builds a refusal. A response to HEAD has no body, even with an error (RFC 9110 §9.3.2).
-    fn refuse(&self, refusal: Refusal) -> Arrival {
+    fn refuse(&self, refusal: HttpError) -> NextRequest {
         let is_head = self.received.starts_with(b"HEAD ");
-        Arrival::Bad(if is_head { Refusal { reason: "", ..refusal } } else { refusal })
+        NextRequest::Bad(if is_head { HttpError { reason: "", ..refusal } } else { refusal })
     }
 }
 
-const LATE: Refusal =
-    Refusal { status: "408 Request Timeout", reason: "the request took too long to arrive\n" };
-const LONG_TARGET: Refusal =
-    Refusal { status: "414 URI Too Long", reason: "the request line is longer than 16 KB\n" };
-const LONG_HEAD: Refusal = Refusal {
+const LATE: HttpError =
+    HttpError { status: "408 Request Timeout", reason: "the request took too long to arrive\n" };
+const LONG_TARGET: HttpError =
+    HttpError { status: "414 URI Too Long", reason: "the request line is longer than 16 KB\n" };
+const LONG_HEAD: HttpError = HttpError {
     status: "431 Request Header Fields Too Large",
     reason: "the headers are longer than 16 KB\n",
 };
@@ -167,7 +167,7 @@ mod tests {
     use crate::tests::time::in_time;
 
     /// The result for these bytes, each of which comes a moment after the one before.
-    fn arrival(bytes: &'static [u8]) -> Arrival {
+    fn arrival(bytes: &'static [u8]) -> NextRequest {
         in_time("a dripping request ends", move || {
             let listener = TcpListener::bind("127.0.0.1:0").unwrap();
             let far = TcpStream::connect(listener.local_addr().unwrap()).unwrap();
@@ -179,10 +179,10 @@ mod tests {
                 }
                 far
             });
-            let (timed, mut no_tls) = (Timed::new(&near), None);
+            let (timed, mut no_tls) = (DeadlineSocket::new(&near), None);
             let mut wire = Wire::new(&timed, &mut no_tls);
             let mut requests =
-                Requests { head_max: Duration::from_millis(200), ..Requests::default() };
+                HttpRequests { head_max: Duration::from_millis(200), ..HttpRequests::default() };
             let arrival = requests.next(&mut wire).unwrap();
             near.shutdown(Shutdown::Both).unwrap();
             drip.join().unwrap();
@@ -193,8 +193,8 @@ mod tests {
     #[test]
     fn a_head_that_drips_ends_at_one_deadline() {
         const DRIPPING: &[u8] = b"GET / HTTP/1.1\r\nHost: node\r\nA: 1\r\nB: 2\r\nC: 3\r\n\r\n";
-        assert!(matches!(arrival(DRIPPING), Arrival::Bad(refusal) if refusal == LATE));
-        assert!(matches!(arrival(b""), Arrival::End));
+        assert!(matches!(arrival(DRIPPING), NextRequest::Bad(refusal) if refusal == LATE));
+        assert!(matches!(arrival(b""), NextRequest::End));
     }
 
     #[test]
@@ -202,16 +202,16 @@ mod tests {
         let long = |text: &str| {
             let mut received = text.as_bytes().to_vec();
             received.resize(HEAD_BYTES_MAX, b'a');
-            let mut requests = Requests { received, ..Requests::default() };
+            let mut requests = HttpRequests { received, ..HttpRequests::default() };
             let listener = TcpListener::bind("127.0.0.1:0").unwrap();
             let socket = TcpStream::connect(listener.local_addr().unwrap()).unwrap();
-            match requests.next(&mut Wire::new(&Timed::new(&socket), &mut None)).unwrap() {
-                Arrival::Bad(refusal) => refusal,
+            match requests.next(&mut Wire::new(&DeadlineSocket::new(&socket), &mut None)).unwrap() {
+                NextRequest::Bad(refusal) => refusal,
                 other => panic!("{other:?}"),
             }
         };
         assert_eq!(long("GET /"), LONG_TARGET);
         assert_eq!(long("GET / HTTP/1.1\r\nHost: h\r\nLong: "), LONG_HEAD);
-        assert_eq!(long("HEAD /"), Refusal { reason: "", ..LONG_TARGET });
+        assert_eq!(long("HEAD /"), HttpError { reason: "", ..LONG_TARGET });
     }
 }

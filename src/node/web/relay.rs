@@ -12,9 +12,9 @@ use nodesync_client::tls::Wire;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::io::Errno;
 
-use super::frames::{self, BINARY, End, PONG, WebSocketDecoder};
-use super::relayed::Relayed;
-use crate::clients::strangers::{LOGIN_TIMEOUT, Stranger};
+use super::frames::{self, BINARY, CloseCode, PONG, WebSocketDecoder};
+use super::relayed::RelayedClient;
+use crate::clients::unauthenticated::{LOGIN_TIMEOUT, UnauthenticatedGuard};
 
 /// The size of one read.
 const READ_BYTES: usize = 64 << 10;
@@ -27,24 +27,24 @@ const STALL_MAX: Duration = Duration::from_secs(60);
 const LOGIN_POLL: Duration = Duration::from_millis(100);
 
 /// Relays until either side ends. `first` goes to the session before the bytes of the browser.
-/// `stranger`, the registration as an unauthenticated connection, is dropped at the login. The
+/// `login_guard`, the registration as an unauthenticated connection, is dropped at the login. The
 /// socket must be non-blocking.
 ///
 /// # Errors
 /// The errors of the browser's socket; `TimedOut` without a login in time.
 pub fn run(
     wire: Wire<'_, TcpStream>,
-    session: &Relayed,
+    session: &RelayedClient,
     first: Vec<u8>,
-    stranger: &mut Option<Stranger>,
+    login_guard: &mut Option<UnauthenticatedGuard>,
 ) -> io::Result<()> {
     let (frames, buffer) = (WebSocketDecoder::default(), vec![0; READ_BYTES]);
     let (requests, replies) = (first, Vec::new());
     let mut relay = Relay { wire, session, frames, buffer, requests, replies, has_ended: false };
     let login_by = Instant::now() + LOGIN_TIMEOUT;
     loop {
-        stranger.take_if(|_| session.is_authenticated());
-        if stranger.is_some() && Instant::now() > login_by {
+        login_guard.take_if(|_| session.is_authenticated());
+        if login_guard.is_some() && Instant::now() > login_by {
             return Err(ErrorKind::TimedOut.into());
         }
         let has_moved = relay.pass_requests()? | relay.pass_replies()?;
@@ -53,14 +53,14 @@ pub fn run(
             return Ok(());
         }
         if !has_moved {
-            relay.wait(is_flushed, stranger.is_some())?;
+            relay.wait(is_flushed, login_guard.is_some())?;
         }
     }
 }
 
 struct Relay<'a> {
     wire: Wire<'a, TcpStream>,
-    session: &'a Relayed,
+    session: &'a RelayedClient,
     frames: WebSocketDecoder,
     buffer: Vec<u8>,
     /// Bytes on their way to the session.
@@ -110,13 +110,13 @@ impl Relay<'_> {
         }
         match at_once((&self.session.stream).read(&mut self.buffer)) {
             Ok(None) => return Ok(false),
-            Ok(Some(0)) | Err(_) => self.end(End::Normal),
+            Ok(Some(0)) | Err(_) => self.end(CloseCode::Normal),
             Ok(Some(len)) => frames::write(BINARY, &self.buffer[..len], &mut self.replies),
         }
         Ok(true)
     }
 
-    fn end(&mut self, end: End) {
+    fn end(&mut self, end: CloseCode) {
         end.write(&mut self.replies);
         self.has_ended = true;
     }

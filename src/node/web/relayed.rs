@@ -12,14 +12,14 @@ use std::os::fd::{AsFd, OwnedFd};
 use std::os::unix::net::UnixStream;
 use std::sync::Arc;
 
-use crate::clients::counted::Counted;
+use crate::clients::counted::CountGuard;
 use crate::clients::mailbox::{MovedClient, NewConnection};
 use crate::clients::registry::ConnectedClient;
 use crate::state::admission::admit;
 use crate::state::shared::Shared;
 
 /// The relay's end of the socket pair. Dropping it closes the client's connection.
-pub struct Relayed {
+pub struct RelayedClient {
     /// Takes requests and gives replies. It never blocks.
     pub stream: UnixStream,
     /// `None` if there are too many clients. Then `stream` has the refusal, and ends.
@@ -27,15 +27,19 @@ pub struct Relayed {
     /// True if the client was logged in without a password.
     pub began_open: bool,
     /// Each end of the pair takes a descriptor, so each counts as a connection.
-    _counted: Counted,
+    _counted: CountGuard,
 }
 
-impl Relayed {
+impl RelayedClient {
     /// Registers a client for the browser at the other end of `socket`.
     ///
     /// # Errors
     /// The system has no descriptors for the socket pair.
-    pub fn begin(shared: &Shared, socket: &TcpStream, address: SocketAddr) -> io::Result<Relayed> {
+    pub fn begin(
+        shared: &Shared,
+        socket: &TcpStream,
+        address: SocketAddr,
+    ) -> io::Result<RelayedClient> {
         let (stream, mut far) = UnixStream::pair()?;
         stream.set_nonblocking(true)?;
         far.set_nonblocking(true)?;
@@ -43,7 +47,7 @@ impl Relayed {
         // A browser presents its certificate on behalf of any site, so a certificate is no login
         // here.
         let Some((client, driver)) = admit(shared, socket.as_fd(), &mut far, address, None) else {
-            return Ok(Relayed { stream, client: None, began_open: false, _counted });
+            return Ok(RelayedClient { stream, client: None, began_open: false, _counted });
         };
         let began_open = driver.profile().is_authenticated;
         // A loop only reads, writes, peeks and shuts down, which every stream socket can do.
@@ -52,10 +56,17 @@ impl Relayed {
         let connection = NewConnection { stream: far, tls: None, address, counted };
         // An adopted client is never taken for a peer or a browser, whatever its first bytes are.
         // Until its login, the relay itself counts as an unauthenticated connection.
-        let (id, is_stranger) = (client.id, false);
+        let (id, is_unauthenticated) = (client.id, false);
         let (held, request) = (shared.clients.memory.hold(driver.own_bytes()), None);
-        shared.loops.adopt(MovedClient { connection, id, driver, held, is_stranger, request });
-        Ok(Relayed { stream, client: Some(client), began_open, _counted })
+        shared.loops.adopt(MovedClient {
+            connection,
+            id,
+            driver,
+            held,
+            is_unauthenticated,
+            request,
+        });
+        Ok(RelayedClient { stream, client: Some(client), began_open, _counted })
     }
 
     /// True if the client was logged in when its connection last waited.

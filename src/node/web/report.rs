@@ -17,7 +17,7 @@ use super::request::Request;
 use super::{Response, health, lab};
 use crate::health::{Condition, KeptReplica, ReplicaReport, conditions};
 use crate::monitoring::distribution::Distribution;
-use crate::monitoring::samples::Moment;
+use crate::monitoring::samples::ChartSample;
 use crate::server_commands::info::groups::{GroupView, doubts, groups};
 use crate::server_commands::info::{archive, host_and_port, tiering};
 use crate::state::shared::Shared;
@@ -46,10 +46,10 @@ pub fn history(shared: &Shared, seconds: u64) -> String {
     format!(r#"{{"at_ms":{now_ms},"events":{events},"views":[{views}]}}"#)
 }
 
-fn past_view(moment: &Moment, before: Option<&Moment>, at_ms: u64) -> Value {
+fn past_view(moment: &ChartSample, before: Option<&ChartSample>, at_ms: u64) -> Value {
     // Whole histograms would be most of the history's bytes, so a moment has only the changes of
     // each histogram.
-    let times = |of: fn(&Moment) -> &Distribution| {
+    let times = |of: fn(&ChartSample) -> &Distribution| {
         let now = of(moment);
         let changes = now.changes_since(&before.map(of).cloned().unwrap_or_default());
         json!({"count": now.count, "us": now.micros, "bucket_changes": changes})

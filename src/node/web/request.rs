@@ -43,16 +43,16 @@ pub struct Request {
 
 /// The response to an invalid or unsupported request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Refusal {
+pub struct HttpError {
     pub status: &'static str,
     pub reason: &'static str,
 }
 
-const fn refusal(status: &'static str, reason: &'static str) -> Refusal {
-    Refusal { status, reason }
+const fn refusal(status: &'static str, reason: &'static str) -> HttpError {
+    HttpError { status, reason }
 }
 
-const fn bad(reason: &'static str) -> Refusal {
+const fn bad(reason: &'static str) -> HttpError {
     refusal("400 Bad Request", reason)
 }
 
@@ -60,7 +60,7 @@ const fn bad(reason: &'static str) -> Refusal {
 ///
 /// # Errors
 /// The request is invalid, or no page here supports it.
-pub fn parse(bytes: &[u8]) -> Result<Option<(Request, usize)>, Refusal> {
+pub fn parse(bytes: &[u8]) -> Result<Option<(Request, usize)>, HttpError> {
     let mut headers = [httparse::EMPTY_HEADER; HEADERS_MAX];
     let mut head = httparse::Request::new(&mut headers);
     let len = match head.parse(bytes) {
@@ -68,7 +68,7 @@ pub fn parse(bytes: &[u8]) -> Result<Option<(Request, usize)>, Refusal> {
         Ok(httparse::Status::Partial) => return Ok(None),
         Err(error) => return Err(unreadable(error, bytes)),
     };
-    const NO_LINE: Refusal = bad("malformed HTTP request\n");
+    const NO_LINE: HttpError = bad("malformed HTTP request\n");
     let (method, target) = (head.method.ok_or(NO_LINE)?, head.path.ok_or(NO_LINE)?);
     match method {
         "GET" | "HEAD" => {}
@@ -104,7 +104,7 @@ pub fn parse(bytes: &[u8]) -> Result<Option<(Request, usize)>, Refusal> {
 
 /// The refusal for a head that cannot be parsed. Folded lines (§5.2) and blanks before the colon of
 /// a header (§5.1) are invalid.
-fn unreadable(error: httparse::Error, bytes: &[u8]) -> Refusal {
+fn unreadable(error: httparse::Error, bytes: &[u8]) -> HttpError {
     let line = bytes.trim_ascii_start().split(|byte| *byte == b'\n').next().unwrap_or_default();
     let version = line.trim_ascii_end().rsplit(|byte| *byte == b' ').next().unwrap_or_default();
     match error {
@@ -130,9 +130,10 @@ fn text(value: Option<&[u8]>) -> String {
 
 /// Refuses a body, which would be read as the next request, and any head that leaves its length
 /// unclear (RFC 9112 §6.3).
-fn check_body(headers: &[Header<'_>], is_http_1_1: bool) -> Result<(), Refusal> {
-    const TOO_LARGE: Refusal = refusal("413 Content Too Large", "a request must not have a body\n");
-    const LENGTH: Refusal = bad("Content-Length must be one number\n");
+fn check_body(headers: &[Header<'_>], is_http_1_1: bool) -> Result<(), HttpError> {
+    const TOO_LARGE: HttpError =
+        refusal("413 Content Too Large", "a request must not have a body\n");
+    const LENGTH: HttpError = bad("Content-Length must be one number\n");
     let mut length = None;
     for value in values(headers, "content-length").flat_map(|all| all.split(|byte| *byte == b',')) {
         let digits = std::str::from_utf8(value.trim_ascii()).map_err(|_| LENGTH)?;
@@ -159,7 +160,7 @@ fn check_body(headers: &[Header<'_>], is_http_1_1: bool) -> Result<(), Refusal> 
 }
 
 /// The header `Host`: exactly one in HTTP/1.1, and at most one in HTTP/1.0 (§3.2).
-fn host<'a>(headers: &[Header<'a>], is_http_1_1: bool) -> Result<&'a str, Refusal> {
+fn host<'a>(headers: &[Header<'a>], is_http_1_1: bool) -> Result<&'a str, HttpError> {
     let mut hosts = values(headers, "host");
     match (hosts.next(), hosts.next()) {
         (Some(host), None) => valid_host(host),
@@ -170,7 +171,7 @@ fn host<'a>(headers: &[Header<'a>], is_http_1_1: bool) -> Result<&'a str, Refusa
 }
 
 /// Checks a host, with a port or without (RFC 3986 §3.2.2).
-fn valid_host(host: &[u8]) -> Result<&str, Refusal> {
+fn valid_host(host: &[u8]) -> Result<&str, HttpError> {
     let is_part = |byte: &u8| byte.is_ascii_alphanumeric() || b"-._~%!$&'()*+,;=:[]".contains(byte);
     let valid = std::str::from_utf8(host).ok().filter(|host| host.as_bytes().iter().all(is_part));
     valid.ok_or(bad("invalid Host header\n"))
@@ -178,7 +179,7 @@ fn valid_host(host: &[u8]) -> Result<&str, Refusal> {
 
 /// The host and the path of the target. If the target contains a host, that replaces the header
 /// `Host` (§3.2.2).
-fn split_target<'a>(host: &'a str, target: &'a str) -> Result<(&'a str, &'a str), Refusal> {
+fn split_target<'a>(host: &'a str, target: &'a str) -> Result<(&'a str, &'a str), HttpError> {
     if target.starts_with('/') {
         return Ok((host, target));
     }
@@ -227,7 +228,7 @@ impl Request {
 mod tests {
     use super::*;
 
-    fn read(text: &str) -> Result<Request, Refusal> {
+    fn read(text: &str) -> Result<Request, HttpError> {
         let found = parse(text.as_bytes())?;
         Ok(found.expect("it is complete").0)
     }

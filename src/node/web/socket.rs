@@ -13,10 +13,10 @@ use base64::prelude::BASE64_STANDARD;
 use nodesync_base::types::Users;
 use nodesync_client::host_of;
 use nodesync_client::tls::Wire;
-use nodesync_protocol::Visit;
+use nodesync_protocol::HttpAccess;
 use sha1::{Digest, Sha1};
 
-use super::relayed::Relayed;
+use super::relayed::RelayedClient;
 use super::request::Request;
 use super::{HttpConnection, LOADING, Response, relay, waiting};
 use crate::config::Http;
@@ -33,7 +33,7 @@ pub fn serve(http: &mut HttpConnection<'_>, request: &Request) -> io::Result<()>
         Ok(key) => key,
         Err(refusal) => return http.answer(Some(request), &refusal, false),
     };
-    let session = Relayed::begin(shared, socket, socket.peer_addr()?)?;
+    let session = RelayedClient::begin(shared, socket, socket.peer_addr()?)?;
     // The users may have changed since the check.
     if let Some(refusal) = needs_password(shared, request).filter(|_| session.began_open) {
         return http.answer(Some(request), &refusal, false);
@@ -45,12 +45,12 @@ pub fn serve(http: &mut HttpConnection<'_>, request: &Request) -> io::Result<()>
     );
     // Until its login, a session has the time limit and the slot of an HTTP connection that waits
     // for a request.
-    let stranger = (!session.began_open).then(|| waiting(shared, socket, http.address.ip()));
+    let login_guard = (!session.began_open).then(|| waiting(shared, socket, http.address.ip()));
     http.wire.write_all(head.as_bytes())?;
     http.wire.flush()?;
     socket.set_nonblocking(true)?;
     let wire = Wire { socket: &**socket, tls: http.wire.tls.as_deref_mut() };
-    http.waiting = stranger;
+    http.waiting = login_guard;
     relay::run(wire, &session, hello(request), &mut http.waiting)?;
     socket.set_nonblocking(false)
 }
@@ -59,9 +59,9 @@ pub fn serve(http: &mut HttpConnection<'_>, request: &Request) -> io::Result<()>
 fn check<'a>(shared: &Shared, request: &'a Request, has_tls: bool) -> Result<&'a str, Response> {
     // These refusals come first: JavaScript cannot read why a handshake has failed, so the page
     // asks again with a plain request.
-    match Visit::without_login(&shared.server_info) {
-        Visit::Loading => return Err(Response::text("503 Service Unavailable", LOADING)),
-        Visit::Unknown => {}
+    match HttpAccess::without_login(&shared.server_info) {
+        HttpAccess::Loading => return Err(Response::text("503 Service Unavailable", LOADING)),
+        HttpAccess::Unauthenticated => {}
         _ => needs_password(shared, request).map_or(Ok(()), Err)?,
     }
     let Some(key) = &request.socket_key else {

@@ -18,8 +18,8 @@ use nodesync_groups::GroupInput;
 use nodesync_protocol::setting;
 use nodesync_raft::replica::Input;
 use nodesync_service::{
-    Answer, Answers, ApplyWork, ChangeSource, Consequence, HeldWork, ParkedReads, consequence,
-    other_proposer, own_request, stale_after,
+    Answer, Answers, AppliedEffect, ApplyWork, BlockedApplyQueue, ChangeSource, ParkedReads,
+    consequence, other_proposer, own_request, stale_after,
 };
 use nodesync_store::{
     Applied, ApplyError, Change, GoodCopy, LookAhead, Snapshot, StateDigest, WaitFor, Writer,
@@ -29,9 +29,9 @@ use super::defrag::DefragDriver;
 use super::flushes;
 use super::residency::ResidencyDriver;
 use super::running_snapshot::RunningSnapshots;
-use crate::groups::news::LayoutNews;
+use crate::groups::news::LayoutWatch;
 use crate::process::files::FileLogReader;
-use crate::process::supervisor::Feeder;
+use crate::process::supervisor::WatchdogThread;
 use crate::search::{cache, indexer};
 use crate::server_commands::backup_writer;
 use crate::server_commands::users::UserChange;
@@ -49,7 +49,12 @@ const SNAPSHOT_NEEDS_RESTART: &str =
 
 /// Applies entries until the node ends. The thread takes over systemd's watchdog from `feeder`,
 /// which has fed it during the start.
-pub fn run(shared: &Shared, mut writer: Writer, jobs: &Receiver<ApplyJob>, feeder: Option<Feeder>) {
+pub fn run(
+    shared: &Shared,
+    mut writer: Writer,
+    jobs: &Receiver<ApplyJob>,
+    feeder: Option<WatchdogThread>,
+) {
     shared.store.timer.report_to(Arc::clone(&shared.executions) as _);
     cache::open(shared);
     writer.derive_indexes();
@@ -119,7 +124,7 @@ struct Applier<'a> {
     /// True after an entry could not be applied. The node is about to stop.
     failed: bool,
     /// The work that waits for the repair of a damaged value.
-    held: HeldWork,
+    held: BlockedApplyQueue,
     look_ahead: LookAhead,
     /// The feature level that is recorded in the data directory.
     noted: Option<Level>,
@@ -128,7 +133,7 @@ struct Applier<'a> {
     snapshots: RunningSnapshots,
     residency: ResidencyDriver<'a>,
     defrag: DefragDriver<'a>,
-    layout_news: LayoutNews,
+    layout_news: LayoutWatch,
     /// Whether keys can be evicted, as last reported to the replica.
     evictable: Evictable,
     /// The bytes of the entries since the last call of `renew_index_window` that measured the
@@ -154,14 +159,14 @@ impl<'a> Applier<'a> {
             log: shared.files.new_log_reader(),
             done: Vec::new(),
             failed: false,
-            held: HeldWork::default(),
+            held: BlockedApplyQueue::default(),
             look_ahead: LookAhead::default(),
             noted: None,
             digest: Weak::new(),
             snapshots: RunningSnapshots::new(shared),
             residency: ResidencyDriver::new(shared),
             defrag: DefragDriver::new(shared),
-            layout_news: LayoutNews::default(),
+            layout_news: LayoutWatch::default(),
             evictable: Evictable::Off,
             unmeasured_bytes: 0,
         }
@@ -539,8 +544,8 @@ impl<'a> Applier<'a> {
             self.tell_other_groups(own.is_some());
             users.iter().for_each(|change| change.log(self.shared));
             match consequence(entry.index, own, applied) {
-                Ok(Some(Consequence::Answer(id, answer))) => self.done.push((id, answer)),
-                Ok(Some(Consequence::Digest(index, digest))) => self.tell_digest(index, digest),
+                Ok(Some(AppliedEffect::Answer(id, answer))) => self.done.push((id, answer)),
+                Ok(Some(AppliedEffect::Digest(index, digest))) => self.tell_digest(index, digest),
                 Ok(None) => {}
                 // A later process uses this node's identity. From now on, the state machine refuses
                 // every request of this process, because its boot number is older.

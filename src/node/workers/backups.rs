@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use nodesync_groups::{Delivery, SnapshotBytes};
+use nodesync_groups::{BackupDelivery, SnapshotBytes};
 use nodesync_persistence::archive::Recipients;
 use nodesync_persistence::archive::objects::{self, ObjectStore};
 use nodesync_raft::wal::FileDisk;
@@ -107,7 +107,7 @@ impl BackupSource {
         }
         if shared.store.layout_revision() > 0 {
             let cluster = begin_cluster(shared);
-            if let Delivery::Ready(len) = next_delivery(shared, &cluster)? {
+            if let BackupDelivery::Ready(len) = next_delivery(shared, &cluster)? {
                 return Ok(BackupSource::Cluster(cluster, len));
             }
         }
@@ -121,7 +121,7 @@ impl BackupSource {
         match self {
             BackupSource::Snapshot(stream) => Ok(stream.next_piece()?.map(Bytes::from)),
             BackupSource::Cluster(cluster, _) => match next_delivery(shared, cluster)? {
-                Delivery::Piece(piece) => Ok(Some(piece)),
+                BackupDelivery::Piece(piece) => Ok(Some(piece)),
                 _ => Ok(None),
             },
         }
@@ -129,10 +129,10 @@ impl BackupSource {
 }
 
 /// Waits for the next event of a cluster's backup. A failed backup becomes an error.
-fn next_delivery(shared: &Shared, cluster: &ClusterBackup) -> io::Result<Delivery> {
+fn next_delivery(shared: &Shared, cluster: &ClusterBackup) -> io::Result<BackupDelivery> {
     while !shared.stop.is_set() {
         match cluster.next(CHECK_INTERVAL) {
-            Some(Delivery::Failed(reason)) => return Err(io::Error::other(reason)),
+            Some(BackupDelivery::Failed(reason)) => return Err(io::Error::other(reason)),
             Some(delivery) => {
                 shared.groups.poke();
                 return Ok(delivery);

@@ -16,8 +16,8 @@ use nodesync_client::dial;
 use nodesync_client::tls::{Tls, Wire};
 use nodesync_commands::rdb::{self, Decoder, Item};
 use nodesync_protocol::psync::{self, Link, Login, Position, SILENCE_MAX};
-use nodesync_protocol::{Translator, setting};
-use nodesync_service::{Follower, Need, Request};
+use nodesync_protocol::{ReplicationTranslator, setting};
+use nodesync_service::{Follower, FollowerAction, Request};
 
 use crate::state::shared::Shared;
 use crate::state::threads::spawn;
@@ -72,11 +72,12 @@ fn leads(shared: &Shared) -> bool {
 
 /// Follows until this node no longer leads, or the link ends.
 fn run(shared: &Shared) {
-    let translator = Translator::new(Arc::clone(&shared.server_info), shared.core.level());
+    let translator =
+        ReplicationTranslator::new(Arc::clone(&shared.server_info), shared.core.level());
     let follower = Follower::new(translator);
     let reserved = shared.store.working_memory().empty(Consumer::Request);
     let mut thread = FollowerIo { shared, follower, waiter: Arc::default(), reserved };
-    while let Need::Connect { from } = thread.next() {
+    while let FollowerAction::Connect { from } = thread.next() {
         let Some(source) = shared.store.following.source() else { return };
         match thread.connect(&source, from.as_ref()) {
             Ok(()) => {}
@@ -103,14 +104,14 @@ struct FollowerIo<'a> {
 
 impl FollowerIo<'_> {
     /// Carries out the follower's proposals and pauses, until it needs something from the source.
-    fn next(&mut self) -> Need {
+    fn next(&mut self) -> FollowerAction {
         let Shared { core, store, clock, config, stop, .. } = self.shared;
         while leads(self.shared) {
             // Take the memory without waiting, even if clients' reads must then wait. The source
             // drops a replica that stops reading or acknowledging, and that may cost a full copy.
             self.reserved.resize(self.follower.working_bytes());
             match self.follower.next(store, core.time()) {
-                Need::Propose(commands) => {
+                FollowerAction::Propose(commands) => {
                     let (before, deadline) =
                         (store.following.source(), clock.now() + config.request_timeout);
                     let answer =
@@ -120,12 +121,12 @@ impl FollowerIo<'_> {
                         log_change(&before, &after);
                     }
                 }
-                Need::Pause(time) if stop.wait_for(time) => break,
-                Need::Pause(_) => {}
+                FollowerAction::Pause(time) if stop.wait_for(time) => break,
+                FollowerAction::Pause(_) => {}
                 need => return need,
             }
         }
-        Need::End
+        FollowerAction::End
     }
 
     /// Connects to the source, and uses the connection until the follower no longer wants it.
@@ -138,7 +139,7 @@ impl FollowerIo<'_> {
         link.log_in(&login)?;
         link.refuse_shard()?;
         self.follower.connected(link.handshake(from)?);
-        if self.next() == Need::Item {
+        if self.next() == FollowerAction::Item {
             match self.copy(&mut link) {
                 Ok(()) => {}
                 Err(rdb::Error::Io(error)) => return Err(error.into()),
@@ -161,7 +162,7 @@ impl FollowerIo<'_> {
                 log::warn!(target: "NodeSync", "Not copied from the source: {left_out}");
             }
             self.follower.take_item(Some(item), self.shared.core.time());
-            if self.next() != Need::Item {
+            if self.next() != FollowerAction::Item {
                 return Ok(());
             }
         }
@@ -174,7 +175,7 @@ impl FollowerIo<'_> {
     /// Passes the source's stream of commands to the follower, and acknowledges the applied offset.
     fn stream(&mut self, link: &mut Link<SourceSocket<'_>>) -> io::Result<()> {
         let mut acknowledged: Option<(u64, Instant)> = None;
-        while let Need::Bytes { applied, may_wait } = self.next() {
+        while let FollowerAction::Bytes { applied, may_wait } = self.next() {
             if acknowledged.is_none_or(|(at, time)| at != applied || time.elapsed() >= ACK_INTERVAL)
             {
                 link.socket_mut().set_timeout(ReadTimeout::Short)?;

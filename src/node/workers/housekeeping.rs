@@ -16,8 +16,8 @@ use nodesync_raft::replica::{Input, Status};
 use nodesync_service::{RedisReplicas, RoleReminders, exchange_request_tickets};
 
 use super::defrag;
-use crate::clients::strangers::LOGIN_TIMEOUT;
-use crate::peers::roster::{self, Roster};
+use crate::clients::unauthenticated::LOGIN_TIMEOUT;
+use crate::peers::roster::{self, LinkedPeers};
 use crate::process::memory::readable_process_bytes;
 use crate::process::supervisor::StatusLine;
 use crate::server_commands::config_set::follow_system_limit;
@@ -38,7 +38,7 @@ const SLOW_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Runs a round at once, and then one for each note in `beats`, until the node ends. `beats` must
 /// have no buffer, so that there is a heartbeat between any two rounds.
-pub fn run(shared: &Arc<Shared>, roster: Roster, beats: &Receiver<()>) {
+pub fn run(shared: &Arc<Shared>, roster: LinkedPeers, beats: &Receiver<()>) {
     let mut housekeeper = Housekeeper::new(shared, roster);
     while !shared.stop.is_set() {
         housekeeper.run_round();
@@ -52,7 +52,7 @@ pub fn run(shared: &Arc<Shared>, roster: Roster, beats: &Receiver<()>) {
 /// The state that the jobs keep from one round to the next.
 struct Housekeeper<'a> {
     shared: &'a Arc<Shared>,
-    roster: Roster,
+    roster: LinkedPeers,
     /// The latest value that the replica has got in [`Input::ServesQueries`].
     serves_queries: bool,
     /// The latest value that the replica has got in [`Input::RequestTicket`].
@@ -77,7 +77,7 @@ struct FoundingWait {
 }
 
 impl<'a> Housekeeper<'a> {
-    fn new(shared: &'a Arc<Shared>, roster: Roster) -> Housekeeper<'a> {
+    fn new(shared: &'a Arc<Shared>, roster: LinkedPeers) -> Housekeeper<'a> {
         let now = Instant::now();
         Housekeeper {
             shared,

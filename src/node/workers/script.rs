@@ -18,7 +18,7 @@ use nodesync_base::types::{Rejected, RequestId, UnixTime, Version};
 use nodesync_groups::GroupInput;
 use nodesync_lua::Isolated;
 use nodesync_protocol::{NodeRequest, Reply, setting};
-use nodesync_script_runs::{ScriptNode, ScriptShell, Scripts, Task};
+use nodesync_script_runs::{ScriptNode, ScriptShell, ScriptTask, Scripts};
 use nodesync_service::{Answer, Inbox, ReplyTo, Request, RequestHandle, SharedInbox, Ticket};
 use nodesync_store::{ReaderJob, Store};
 
@@ -192,7 +192,7 @@ impl ScriptNode for ScriptHost {
             .filter(|bytes| *bytes > 0)
     }
 
-    fn set_task(&self, task: Option<Task<'_>>) {
+    fn set_task(&self, task: Option<ScriptTask<'_>>) {
         self.shared.scripts.set_task(&self.shared.clock, task);
     }
 

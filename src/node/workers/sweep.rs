@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use crossbeam_channel::Receiver;
 use nodesync_base::rng::Rng;
-use nodesync_service::{Evictor, Request, SWEEP_TIMEOUT, Sweep, Sweeper};
+use nodesync_service::{BackgroundStep, Evictor, Request, SWEEP_TIMEOUT, Sweeper};
 
 use super::follow::FollowThread;
 use super::index_expiry::IndexUpkeepThread;
@@ -29,14 +29,14 @@ pub fn run(shared: &Arc<Shared>, sooner: &Receiver<()>) {
         index_expiry.start_if_needed(shared);
         // Changes of the members come first, because they are rare and a client waits for them.
         let requested = shared.take_requested_change();
-        let own = requested.or_else(|| shared.core.own_change()).map(Sweep::Ask);
+        let own = requested.or_else(|| shared.core.own_change()).map(BackgroundStep::Ask);
         let next = || sweeper.next(shared.core.entry_time(), &shared.store);
         match own.unwrap_or_else(next).or_else(|| evict(shared, &mut evictor)) {
-            Sweep::Sleep(time) => {
+            BackgroundStep::Sleep(time) => {
                 shared.sweep.rests(&shared.store);
                 let _ = sooner.recv_timeout(time);
             }
-            Sweep::Ask(commands) => {
+            BackgroundStep::Ask(commands) => {
                 let deadline = shared.clock.now() + SWEEP_TIMEOUT;
                 // Ignore the answer: keys that were not removed are found again.
                 shared.core.ask_and_wait(Request::Write(commands), &waiter, deadline);
@@ -46,7 +46,7 @@ pub fn run(shared: &Arc<Shared>, sooner: &Receiver<()>) {
 }
 
 /// The evictor's next step.
-fn evict(shared: &Shared, evictor: &mut Evictor) -> Sweep {
+fn evict(shared: &Shared, evictor: &mut Evictor) -> BackgroundStep {
     let Shared { core, store, .. } = shared;
     // Wait for an edited policy: it may keep the keys that the former policy would evict.
     let may_evict = store.policies().any_evicts()
@@ -58,5 +58,5 @@ fn evict(shared: &Shared, evictor: &mut Evictor) -> Sweep {
     let step = evictor.next(core.level(), pressure, store);
     // One CONFIG SET may raise the limit and widen the policy. Do not evict keys that the new
     // policy has chosen for the old limit.
-    if store.policies().get() == policies { step } else { Sweep::Sleep(Duration::ZERO) }
+    if store.policies().get() == policies { step } else { BackgroundStep::Sleep(Duration::ZERO) }
 }

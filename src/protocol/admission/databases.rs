@@ -31,7 +31,7 @@ pub struct RequestContext<'a> {
 ///
 /// `names` is an empty buffer. It receives the stored names, and the value that RESTORE decodes.
 #[inline(always)]
-pub fn direct<'a>(
+pub fn qualify_keys<'a>(
     command: &mut Command<'a>,
     spec: &CommandSpec,
     args: Args<'_>,
@@ -45,12 +45,12 @@ pub fn direct<'a>(
         {
             Ok(())
         }
-        _ => direct_any(command, spec, args, context, names),
+        _ => qualify_any(command, spec, args, context, names),
     }
 }
 
 #[inline(never)] // or GET and SET would pay for its stack frame
-fn direct_any<'a>(
+fn qualify_any<'a>(
     command: &mut Command<'a>,
     spec: &CommandSpec,
     args: Args<'_>,

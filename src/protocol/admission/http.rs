@@ -15,11 +15,11 @@ use crate::server::info::ServerInfo;
 
 /// Whether an HTTP client may see the requested page.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Visit {
+pub enum HttpAccess {
     /// The client may see the page.
-    Welcome,
+    Allowed,
     /// The client must log in.
-    Unknown,
+    Unauthenticated,
     /// The name or the password is wrong.
     WrongPassword,
     /// The user may not call the command.
@@ -28,14 +28,14 @@ pub enum Visit {
     Loading,
 }
 
-impl Visit {
+impl HttpAccess {
     /// Checks whether a new connection is logged in without a password.
-    pub fn without_login(server_info: &Arc<ServerInfo>) -> Visit {
+    pub fn without_login(server_info: &Arc<ServerInfo>) -> HttpAccess {
         let conn = ConnState::new(0, Arc::clone(server_info));
         match (conn.knows_users, conn.profile.is_authenticated) {
-            (false, _) => Visit::Loading,
-            (true, false) => Visit::Unknown,
-            (true, true) => Visit::Welcome,
+            (false, _) => HttpAccess::Loading,
+            (true, false) => HttpAccess::Unauthenticated,
+            (true, true) => HttpAccess::Allowed,
         }
     }
 
@@ -47,31 +47,31 @@ impl Visit {
         command: &'static str,
         now: UnixTime,
         address: &str,
-    ) -> Visit {
+    ) -> HttpAccess {
         let mut conn = ConnState::new(0, Arc::clone(server_info));
         conn.node.clock = now;
         conn.audited = server_info.access.audited(|| address.into());
         conn.profile.name = "http".into();
         if !conn.knows_users {
-            return Visit::Loading;
+            return HttpAccess::Loading;
         }
         if let Some((name, password)) = login {
             let name = if name.is_empty() { Users::DEFAULT.as_bytes() } else { name };
             if authenticate(name, password, &mut conn).is_err() {
-                return Visit::WrongPassword;
+                return HttpAccess::WrongPassword;
             }
         }
         if !conn.profile.is_authenticated {
-            return Visit::Unknown;
+            return HttpAccess::Unauthenticated;
         }
         let words = [Span::new(0, command.len())];
         // `rename-command` does not apply to the web page and the metrics.
-        let Some(spec) = find(command.as_bytes()) else { return Visit::Denied };
+        let Some(spec) = find(command.as_bytes()) else { return HttpAccess::Denied };
         match admit_as(&conn, spec, Args::new(command.as_bytes(), &words)) {
-            Ok(_) => Visit::Welcome,
+            Ok(_) => HttpAccess::Allowed,
             Err(refused) => {
                 refused.reply(&conn, true);
-                Visit::Denied
+                HttpAccess::Denied
             }
         }
     }
@@ -89,9 +89,9 @@ mod tests {
         let mut server_info = ServerInfo::new(NodeId(1), "1");
         let judge = |server_info: &ServerInfo, login: Option<(&str, &str)>| {
             let login = login.map(|(name, password)| (name.as_bytes(), password.as_bytes()));
-            Visit::judge(&Arc::new(server_info.clone()), login, "info", UnixTime(1), "")
+            HttpAccess::judge(&Arc::new(server_info.clone()), login, "info", UnixTime(1), "")
         };
-        assert_eq!(judge(&server_info, None), Visit::Welcome);
+        assert_eq!(judge(&server_info, None), HttpAccess::Allowed);
         server_info.password = Some(Password::new(b"secret"));
         let mut users = Users::default();
         for (name, right) in [("prometheus", &b"+info"[..]), ("app", b"+get")] {
@@ -99,13 +99,13 @@ mod tests {
         }
         server_info.access.users.set(Arc::new(users));
         for (login, right) in [
-            (None, Visit::Unknown),
-            (Some(("", "secret")), Visit::Welcome),
-            (Some(("default", "guess")), Visit::WrongPassword),
-            (Some(("prometheus", "scrape")), Visit::Welcome),
-            (Some(("prometheus", "secret")), Visit::WrongPassword),
-            (Some(("app", "scrape")), Visit::Denied),
-            (Some(("nobody", "scrape")), Visit::WrongPassword),
+            (None, HttpAccess::Unauthenticated),
+            (Some(("", "secret")), HttpAccess::Allowed),
+            (Some(("default", "guess")), HttpAccess::WrongPassword),
+            (Some(("prometheus", "scrape")), HttpAccess::Allowed),
+            (Some(("prometheus", "secret")), HttpAccess::WrongPassword),
+            (Some(("app", "scrape")), HttpAccess::Denied),
+            (Some(("nobody", "scrape")), HttpAccess::WrongPassword),
         ] {
             assert_eq!(judge(&server_info, login), right, "{login:?}");
         }

@@ -27,12 +27,12 @@ use nodesync_commands::table::{
 use nodesync_commands::{Command, Dump, LengthLimits, NodeSettings, Query};
 
 pub use self::restore::SHORT_OF_MEMORY;
-use crate::admission::databases::{RequestContext, direct};
+use crate::admission::databases::{RequestContext, qualify_keys};
 use crate::command::{self, BlockingPop, CommandSpec, Denied, Handler};
 use crate::connection::state::ConnState;
 use crate::framing::Protocol;
 use crate::framing::resp::TooLong;
-use crate::server::access::Reason;
+use crate::server::access::DenialReason;
 use crate::server::info::Limits;
 use crate::server::parameters::POLICY;
 
@@ -47,7 +47,7 @@ pub struct Call<'a> {
 }
 
 /// Why a client may not call a command.
-pub enum Refused<'a> {
+pub enum AdmissionError<'a> {
     /// The user lacks an ACL permission.
     Denied(&'static CommandSpec, Denied<'a>),
     /// The client has not logged in.
@@ -56,40 +56,40 @@ pub enum Refused<'a> {
     Other(Reply),
 }
 
-impl Refused<'_> {
+impl AdmissionError<'_> {
     /// The error reply. With `is_final`, ACL LOG and the audit log record the refusal.
     ///
     /// Pass false if the same request will be checked again.
     pub fn reply(self, conn: &ConnState, is_final: bool) -> Reply {
         match self {
-            Refused::Denied(spec, denied) => {
+            AdmissionError::Denied(spec, denied) => {
                 let user = conn.profile.user.name();
                 if is_final {
-                    conn.note_refusal(denied.reason, denied.object, user.as_bytes());
+                    conn.log_denial(denied.reason, denied.object, user.as_bytes());
                     command::audit_denial(conn, spec, denied);
                 }
                 Reply::error(format!("NOPERM {}", denied.text(user, false)))
             }
-            Refused::Unauthenticated(spec) => {
+            AdmissionError::Unauthenticated(spec) => {
                 // Health checks and client handshakes come without a login all day: skip them.
                 if is_final && conn.audited.is_some() && !spec.is_for_health() {
                     conn.audit_login(spec.name, "", "NOAUTH");
                 }
                 Reply::error("NOAUTH Authentication required.")
             }
-            Refused::Other(reply) => reply,
+            AdmissionError::Other(reply) => reply,
         }
     }
 }
 
-impl From<Reply> for Refused<'_> {
+impl From<Reply> for AdmissionError<'_> {
     fn from(reply: Reply) -> Self {
-        Refused::Other(reply)
+        AdmissionError::Other(reply)
     }
 }
 
 /// Looks up the command that `args` name, and checks that this client may call it.
-pub fn admit<'a>(conn: &ConnState, args: Args<'a>) -> Result<Call<'a>, Refused<'a>> {
+pub fn admit<'a>(conn: &ConnState, args: Args<'a>) -> Result<Call<'a>, AdmissionError<'a>> {
     admit_as(conn, find(conn, args)?.resolve(args)?, args)
 }
 
@@ -99,7 +99,7 @@ pub fn admit_as<'a>(
     conn: &ConnState,
     spec: &'static CommandSpec,
     args: Args<'a>,
-) -> Result<Call<'a>, Refused<'a>> {
+) -> Result<Call<'a>, AdmissionError<'a>> {
     if !conn.profile.is_authenticated && !spec.needs_no_auth() {
         // Open discovery does not depend on the rights of `default`, who may be disabled.
         if !command::is_open_for_discovery(conn, spec) {
@@ -109,7 +109,7 @@ pub fn admit_as<'a>(
             if !conn.knows_users && (conn.certified_names.is_some() || has_declared_users) {
                 return Err(users_are_unknown().into());
             }
-            return Err(Refused::Unauthenticated(spec));
+            return Err(AdmissionError::Unauthenticated(spec));
         }
         command::check_port(conn, spec, args)?;
     } else if conn.is_limited {
@@ -156,7 +156,7 @@ pub fn check_rights<'a>(
     conn: &ConnState,
     spec: &'static CommandSpec,
     args: Args<'a>,
-) -> Result<(), Refused<'a>> {
+) -> Result<(), AdmissionError<'a>> {
     command::check_port(conn, spec, args)?;
     if !conn.knows_users && (!spec.is_for_health() || conn.server_info.access.has_declared_users) {
         return Err(users_are_unknown().into());
@@ -164,7 +164,7 @@ pub fn check_rights<'a>(
     let user = conn.profile.user.rights();
     command::check(user, spec, args, conn.next_database())
         .and_then(|()| command::check_indexes(user, spec, args, &conn.server_info.access.catalog))
-        .map_err(|denied| Refused::Denied(spec, denied))
+        .map_err(|denied| AdmissionError::Denied(spec, denied))
 }
 
 /// The row of the command table that the first word names.
@@ -253,7 +253,7 @@ pub fn check_level(command: &Command<'_>, conn: &ConnState) -> Result<(), Reply>
 
 /// Whether a call waits while the node is loading and its feature level may still rise.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum LevelNeed {
+pub enum LevelWait {
     /// The call runs at once, because a higher level would not change its reply.
     None,
     /// The call waits. If the wait fails, it runs by the rules of the level known so far.
@@ -265,9 +265,9 @@ pub enum LevelNeed {
 /// Decides whether `call` must wait for the final feature level.
 ///
 /// This keeps a call that requires a level which is not known yet from reaching its handler.
-pub fn level_need(call: &Call<'_>, database: Database, conn: &ConnState) -> LevelNeed {
+pub fn level_wait(call: &Call<'_>, database: Database, conn: &ConnState) -> LevelWait {
     let rules = conn.node.level.rules();
-    let required_unless = |is_known| if is_known { LevelNeed::None } else { LevelNeed::Required };
+    let required_unless = |is_known| if is_known { LevelWait::None } else { LevelWait::Required };
     match (call.spec.handler, call.spec.name) {
         (Handler::Store(_), _) => {
             let limits = &conn.server_info.limits;
@@ -276,7 +276,7 @@ pub fn level_need(call: &Call<'_>, database: Database, conn: &ConnState) -> Leve
             let Ok(ParsedCommand { command, .. }) =
                 read_in(call.spec, call.args, context, &mut names)
             else {
-                return LevelNeed::None;
+                return LevelWait::None;
             };
             // The first writes to a new cluster must not run by the rules of the first release. An
             // eventual write is exempt: it needs no leader, so it must not wait for one.
@@ -288,17 +288,17 @@ pub fn level_need(call: &Call<'_>, database: Database, conn: &ConnState) -> Leve
             // entry.
             let lacks_limit = !rules.has_memory_limit && command.cost_flags().amplifies;
             if check_level(&command, conn).is_err() {
-                LevelNeed::Required
+                LevelWait::Required
             } else if !conn.may_log(&command) || is_first_write || lacks_limit {
-                LevelNeed::Preferred
+                LevelWait::Preferred
             } else {
-                LevelNeed::None
+                LevelWait::None
             }
         }
         (Handler::Script(parse), _) => match parse(call.args) {
-            Ok(step) if step.level() > conn.node.level => LevelNeed::Required,
+            Ok(step) if step.level() > conn.node.level => LevelWait::Required,
             // A script may call any command.
-            _ => LevelNeed::Preferred,
+            _ => LevelWait::Preferred,
         },
         (_, "config|set") => {
             let sets_policy = (2..call.args.count()).step_by(2).any(|at| call.args.is(at, POLICY));
@@ -309,7 +309,7 @@ pub fn level_need(call: &Call<'_>, database: Database, conn: &ConnState) -> Leve
         (_, "slots|accept" | "slots|cancel" | "slots|move" | "slots|remove") => {
             required_unless(rules.has_group_removal)
         }
-        _ => LevelNeed::None,
+        _ => LevelWait::None,
     }
 }
 
@@ -337,7 +337,7 @@ pub fn read<'a>(
             match &mut parsed.command {
                 Command::Sort(sort) => {
                     // As in Redis, ACL LOG does not show this denial.
-                    let denied = Denied { reason: Reason::Key, object: b"*" };
+                    let denied = Denied { reason: DenialReason::Key, object: b"*" };
                     command::check_patterns(user, (spec, args), database, &sort.options)
                         .inspect_err(|_| command::audit_denial(conn, spec, denied))?;
                 }
@@ -390,7 +390,7 @@ pub fn read_in<'a>(
     };
     let mut parsed = read_within(parse, args, context.limits, context.log);
     if let Ok(ParsedCommand { command, .. }) = &mut parsed
-        && let Err(reply) = direct(command, spec, args, context, names)
+        && let Err(reply) = qualify_keys(command, spec, args, context, names)
     {
         parsed = Err(reply);
     }
@@ -476,17 +476,17 @@ mod tests {
         conn.knows_users = true;
         conn.node.level = Level::FIRST;
         for (line, need) in [
-            ("PING", LevelNeed::None),
-            ("GET k", LevelNeed::None),
-            ("WITH eventual SET k v", LevelNeed::None),
-            ("DEL k", LevelNeed::Preferred),
-            ("LPUSH k v", LevelNeed::Required),
-            ("FLUSHDB", LevelNeed::Required),
-            ("FUNCTION LIST", LevelNeed::Required),
+            ("PING", LevelWait::None),
+            ("GET k", LevelWait::None),
+            ("WITH eventual SET k v", LevelWait::None),
+            ("DEL k", LevelWait::Preferred),
+            ("LPUSH k v", LevelWait::Required),
+            ("FLUSHDB", LevelWait::Required),
+            ("FUNCTION LIST", LevelWait::Required),
         ] {
             let (request, spans) = Args::join(&Vec::from_iter(line.split(' '))).unwrap();
             let call = admit(&conn, Args::new(&request, &spans)).ok().unwrap();
-            assert_eq!(level_need(&call, Database::ZERO, &conn), need, "{line}");
+            assert_eq!(level_wait(&call, Database::ZERO, &conn), need, "{line}");
         }
     }
 
@@ -494,10 +494,10 @@ mod tests {
     fn a_script_that_the_known_level_allows_is_not_refused() {
         let mut conn = ConnState::new(1, Arc::new(ServerInfo::new(NodeId(1), "0.1.0")));
         conn.node.level = Level::SCRIPTS;
-        for (name, need) in [("EVAL_RO", LevelNeed::Preferred), ("FCALL", LevelNeed::Required)] {
+        for (name, need) in [("EVAL_RO", LevelWait::Preferred), ("FCALL", LevelWait::Required)] {
             let (request, spans) = Args::join(&[name, "f", "0"]).unwrap();
             let call = admit(&conn, Args::new(&request, &spans)).ok().unwrap();
-            assert_eq!(level_need(&call, Database::ZERO, &conn), need, "{name}");
+            assert_eq!(level_wait(&call, Database::ZERO, &conn), need, "{name}");
         }
     }
 
@@ -508,9 +508,9 @@ mod tests {
         for words in [&["ACL", "DELUSER", "ann"][..], &["CONFIG", "SET", POLICY, "noeviction"]] {
             let (request, spans) = Args::join(words).unwrap();
             let call = admit(&conn, Args::new(&request, &spans)).ok().unwrap();
-            for (level, need) in [(Level(8), LevelNeed::Required), (Level(9), LevelNeed::None)] {
+            for (level, need) in [(Level(8), LevelWait::Required), (Level(9), LevelWait::None)] {
                 conn.node.level = level;
-                assert_eq!(level_need(&call, Database::ZERO, &conn), need, "{words:?}");
+                assert_eq!(level_wait(&call, Database::ZERO, &conn), need, "{words:?}");
             }
         }
     }

@@ -9,8 +9,8 @@ use std::sync::Arc;
 use nodesync_base::types::{Database, Grants, User, Users};
 
 use crate::command::{self, CommandSpec, allows_command};
-use crate::connection::state::{Account, ConnState, Profile};
-use crate::server::access::Access;
+use crate::connection::state::{AclUser, ConnState, Profile};
+use crate::server::access::AccessControl;
 
 impl ConnState {
     /// Applies any changes of the users, and closes the connection if [`Profile::is_ended_by`] says
@@ -32,7 +32,7 @@ impl ConnState {
 
     #[cold]
     fn apply_users(&mut self, revision: u64) {
-        let Access { users, .. } = &self.server_info.access;
+        let AccessControl { users, .. } = &self.server_info.access;
         self.users_revision = revision;
         if users.are_known() != self.knows_users {
             self.knows_users = !self.knows_users;
@@ -47,9 +47,9 @@ impl ConnState {
         if self.profile.is_ended_by(&users) {
             self.closing = true;
             // Without rights, the rest of a transaction is refused.
-            self.act_as(Account::new(name, Arc::default()), false);
+            self.act_as(AclUser::new(name, Arc::default()), false);
         } else if let Some(rights) = users.get(name) {
-            self.act_as(Account::new(name, rights), self.profile.is_authenticated);
+            self.act_as(AclUser::new(name, rights), self.profile.is_authenticated);
         }
     }
 }

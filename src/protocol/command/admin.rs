@@ -18,7 +18,7 @@ use crate::command::node_request::NodeRequest;
 use crate::command::spec::HandlerResult;
 use crate::connection::slow_call::LargePart;
 use crate::connection::state::{ConnState, ReplyMode};
-use crate::connection::topics::Listening;
+use crate::connection::topics::SubscriptionChange;
 use crate::server::parameters::{Changes, POLICY};
 use crate::server::setting;
 
@@ -34,7 +34,11 @@ pub fn monitor(_: Args<'_>, conn: &mut ConnState) -> HandlerResult {
     }
     conn.note_topics();
     submit(NodeRequest::Listen(
-        Listening { begins: true, topics: vec![(kind, name)], ..Listening::default() },
+        SubscriptionChange {
+            begins: true,
+            topics: vec![(kind, name)],
+            ..SubscriptionChange::default()
+        },
         Reply::OK,
     ))
 }

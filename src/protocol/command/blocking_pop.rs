@@ -14,7 +14,7 @@ use nodesync_base::values::StreamId;
 use nodesync_commands::table::{Args, Span};
 use nodesync_commands::{Blocking, Command, ReadFrom};
 
-use crate::connection::state::{Account, ConnState};
+use crate::connection::state::{AclUser, ConnState};
 
 /// A command that waits until one of its keys has an element. XREAD counts as a pop that removes
 /// nothing.
@@ -36,7 +36,7 @@ pub struct BlockingPop {
 struct PopCall {
     request: Vec<u8>,
     words: Vec<Span>,
-    user: Account,
+    user: AclUser,
     users: SharedUsers,
 }
 

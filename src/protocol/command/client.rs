@@ -6,9 +6,9 @@
 use nodesync_base::types::EndpointKind;
 use nodesync_commands::table::{Args, Reply, excerpt, integer, misused, syntax_error};
 
-use crate::command::client_filter::{ClientFilter, ClientTest};
+use crate::command::client_filter::{ClientCondition, ClientFilter};
 use crate::command::connection::{parse_timeout, printable_name, reply_now, submit};
-use crate::command::node_request::{NodeRequest, Unblocked};
+use crate::command::node_request::{NodeRequest, UnblockMode};
 use crate::command::spec::HandlerResult;
 use crate::connection::state::{ConnState, MoveNotice, ReplyMode};
 use crate::framing::Protocol;
@@ -157,9 +157,9 @@ pub fn unpause(_: Args<'_>, _: &mut ConnState) -> HandlerResult {
 /// `CLIENT UNBLOCK id [TIMEOUT|ERROR]`
 pub fn unblock(args: Args<'_>, _: &mut ConnState) -> HandlerResult {
     let how = match args.count() {
-        3 => Unblocked::AsTimedOut,
-        4 if args.is(3, "timeout") => Unblocked::AsTimedOut,
-        4 if args.is(3, "error") => Unblocked::WithError,
+        3 => UnblockMode::AsTimedOut,
+        4 if args.is(3, "timeout") => UnblockMode::AsTimedOut,
+        4 if args.is(3, "error") => UnblockMode::WithError,
         4 => return Err(Reply::error("ERR CLIENT UNBLOCK reason should be TIMEOUT or ERROR")),
         _ => return Err(misused(args)),
     };
@@ -172,7 +172,8 @@ pub fn unblock(args: Args<'_>, _: &mut ConnState) -> HandlerResult {
 /// `CLIENT KILL address`, or `CLIENT KILL` with filters
 pub fn kill(args: Args<'_>, conn: &mut ConnState) -> HandlerResult {
     if args.count() == 3 {
-        let address = ClientTest::Field("addr", String::from_utf8_lossy(args.at(2)).into_owned());
+        let address =
+            ClientCondition::Field("addr", String::from_utf8_lossy(args.at(2)).into_owned());
         let victims = ClientFilter { tests: vec![(address, true)], skip_self: false };
         return submit(NodeRequest::Kill { victims, is_one: true });
     }

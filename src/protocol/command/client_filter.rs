@@ -31,7 +31,7 @@ pub enum ClientKind {
 
 /// A condition on a connection.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum ClientTest {
+pub enum ClientCondition {
     /// The connection has one of these ids, which are sorted.
     Id(Vec<u64>),
     /// The connection is of this type.
@@ -52,7 +52,7 @@ pub enum ClientTest {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ClientFilter {
     /// The conditions, each with the result that it must have.
-    pub tests: Vec<(ClientTest, bool)>,
+    pub tests: Vec<(ClientCondition, bool)>,
     /// SKIPME: true to leave out the calling client.
     pub skip_self: bool,
 }
@@ -73,7 +73,7 @@ impl ClientFilter {
             let test = if option == "id" || option == "not-id" {
                 let ids = parse_ids(args, at - 1, !kills && option == "id")?;
                 at += ids.len() - 1;
-                ClientTest::Id(ids)
+                ClientCondition::Id(ids)
             } else {
                 parse_test(&option, value, conn)?
             };
@@ -113,7 +113,7 @@ fn parse_ids(args: Args<'_>, first: usize, is_list_id: bool) -> Result<Vec<u64>,
     }
 }
 
-fn parse_test(option: &str, value: &[u8], conn: &ConnState) -> Result<ClientTest, Reply> {
+fn parse_test(option: &str, value: &[u8], conn: &ConnState) -> Result<ClientCondition, Reply> {
     let (name, upper) = (option.strip_prefix("not-").unwrap_or(option), option.to_uppercase());
     let error = |text: String| Reply::error(format!("ERR {text}"));
     let number = |subject: &str| {
@@ -137,11 +137,11 @@ fn parse_test(option: &str, value: &[u8], conn: &ConnState) -> Result<ClientTest
     };
     let (text, info) = (String::from_utf8_lossy(value), &conn.server_info);
     match name {
-        "type" => parse_kind(value).map(ClientTest::Kind),
-        "maxage" if name == option => seconds().map(ClientTest::Age),
-        "idle" if name == option => seconds().map(ClientTest::Idle),
-        "flags" => letters(FLAGS).map(ClientTest::Flags),
-        "capa" => letters(b"r").map(ClientTest::Capa),
+        "type" => parse_kind(value).map(ClientCondition::Kind),
+        "maxage" if name == option => seconds().map(ClientCondition::Age),
+        "idle" if name == option => seconds().map(ClientCondition::Idle),
+        "flags" => letters(FLAGS).map(ClientCondition::Flags),
+        "capa" => letters(b"r").map(ClientCondition::Capa),
         "user" if info.access.users.get().get(&text).is_none() => {
             Err(error(format!("No such user '{}'", excerpt(value))))
         }
@@ -150,7 +150,7 @@ fn parse_test(option: &str, value: &[u8], conn: &ConnState) -> Result<ClientTest
         )),
         _ => {
             let field = FIELDS.into_iter().find(|field| *field == name).ok_or_else(syntax_error)?;
-            Ok(ClientTest::Field(field, text.into_owned()))
+            Ok(ClientCondition::Field(field, text.into_owned()))
         }
     }
 }

@@ -16,11 +16,11 @@ use nodesync_commands::table::{
 
 use crate::command::modules;
 use crate::command::node_request::NodeRequest;
-use crate::command::spec::{HandlerResult, Response};
-use crate::connection::state::{Account, ConnState, MoveNotice, ReplyMode};
-use crate::connection::topics::Listening;
+use crate::command::spec::{HandlerResponse, HandlerResult};
+use crate::connection::state::{AclUser, ConnState, MoveNotice, ReplyMode};
+use crate::connection::topics::SubscriptionChange;
 use crate::framing::Protocol;
-use crate::server::access::Reason;
+use crate::server::access::DenialReason;
 use crate::server::info::Password;
 use crate::server::setting;
 use crate::server::shard::ShardQuery;
@@ -30,17 +30,17 @@ const NAME_BYTES_MAX: usize = 1024;
 
 /// Answers the command at once.
 pub(super) fn reply_now(reply: Reply) -> HandlerResult {
-    Ok(Response::Now(reply, ReplyShape::Plain))
+    Ok(HandlerResponse::Now(reply, ReplyShape::Plain))
 }
 
 /// A reply in the form that health checks of proxies expect.
 fn status(reply: Reply) -> HandlerResult {
-    Ok(Response::Now(reply, ReplyShape::Status))
+    Ok(HandlerResponse::Now(reply, ReplyShape::Status))
 }
 
 /// Hands the command to the node, whose answer is the reply.
 pub(super) fn submit(request: NodeRequest) -> HandlerResult {
-    Ok(Response::Ask(request, ReplyShape::Plain))
+    Ok(HandlerResponse::Submit(request, ReplyShape::Plain))
 }
 
 /// The consistency mode with this name, in upper or lower case; an error is the reply.
@@ -57,7 +57,7 @@ pub fn consistency(args: Args<'_>, conn: &mut ConnState) -> HandlerResult {
         1 => reply_now(Reply::text(conn.profile.consistency.as_str())),
         2 => {
             conn.set_consistency(parse_consistency(args.at(1))?);
-            Ok(Response::Now(Reply::OK, ReplyShape::Chosen(conn.profile.consistency)))
+            Ok(HandlerResponse::Now(Reply::OK, ReplyShape::Chosen(conn.profile.consistency)))
         }
         _ => Err(wrong_count("consistency")),
     }
@@ -118,8 +118,10 @@ pub fn reset(_: Args<'_>, conn: &mut ConnState) -> HandlerResult {
         conn.profile.protocol = Protocol::Resp2;
     }
     let reply = Reply::Simple("RESET");
-    match conn.end_listening() {
-        Listening { topics, ends_tracking: false, .. } if topics.is_empty() => reply_now(reply),
+    match conn.unsubscribe_all() {
+        SubscriptionChange { topics, ends_tracking: false, .. } if topics.is_empty() => {
+            reply_now(reply)
+        }
         listening => submit(NodeRequest::Listen(listening, reply)),
     }
 }
@@ -195,12 +197,12 @@ pub fn authenticate(name: &[u8], password: &[u8], conn: &mut ConnState) -> Resul
         // Without any password there is nothing to guess, so neither delay nor log the client.
         if !users.is_default() || !is_open(conn) {
             conn.note_wrong_password();
-            conn.note_refusal(Reason::Auth, b"AUTH", name);
+            conn.log_denial(DenialReason::Auth, b"AUTH", name);
         }
         let text = "WRONGPASS invalid username-password pair or user is disabled.";
         return Err(Reply::error(text));
     };
-    conn.act_as(Account::new(name, user), true);
+    conn.act_as(AclUser::new(name, user), true);
     conn.wrong_passwords = 0;
     Ok(())
 }
@@ -216,7 +218,7 @@ fn authenticate_by_node(name: &[u8], password: &[u8], conn: &mut ConnState) -> R
         conn.audit_login("auth", "", "LOADING");
         return Err(users_are_unknown());
     }
-    conn.act_as(Account::new(Users::DEFAULT, first), true);
+    conn.act_as(AclUser::new(Users::DEFAULT, first), true);
     Ok(())
 }
 
@@ -332,12 +334,12 @@ pub fn info(args: Args<'_>, conn: &mut ConnState) -> HandlerResult {
 
 /// `LEADER`
 pub fn leader(_: Args<'_>, _: &mut ConnState) -> HandlerResult {
-    Ok(Response::Ask(NodeRequest::Leader, ReplyShape::Leader))
+    Ok(HandlerResponse::Submit(NodeRequest::Leader, ReplyShape::Leader))
 }
 
 /// `NODES`
 pub fn nodes(_: Args<'_>, _: &mut ConnState) -> HandlerResult {
-    Ok(Response::Ask(NodeRequest::Nodes, ReplyShape::Nodes))
+    Ok(HandlerResponse::Submit(NodeRequest::Nodes, ReplyShape::Nodes))
 }
 
 /// `CLUSTER NODES`

@@ -1,7 +1,7 @@
 //! Parses FCALL and the FUNCTION subcommands.
 //!
-//! Most become a [`Step`], which the Lua interpreter runs later. FUNCTION KILL and STATS must not
-//! wait for a running function, so they become a [`NodeRequest`].
+//! Most become a [`JobStep`], which the Lua interpreter runs later. FUNCTION KILL and STATS must
+//! not wait for a running function, so they become a [`NodeRequest`].
 
 use bytes::Bytes;
 use nodesync_base::types::libraries::Libraries;
@@ -13,39 +13,39 @@ use crate::command::connection::submit;
 use crate::command::node_request::NodeRequest;
 use crate::command::scripting::{check_flush, keys};
 use crate::command::spec::HandlerResult;
-use crate::command::step::{LibraryStep, ScriptCall, Step};
+use crate::command::step::{JobStep, LibraryStep, ScriptCall};
 use crate::connection::state::ConnState;
 
 /// The longest pattern of FUNCTION LIST, which is matched against thousands of names.
 const PATTERN_BYTES_MAX: usize = 1 << 10;
 
 /// `FCALL function numkeys [key …] [arg …]`
-pub fn fcall(args: Args<'_>) -> Result<Step, Reply> {
+pub fn fcall(args: Args<'_>) -> Result<JobStep, Reply> {
     call(args, false)
 }
 
 /// `FCALL_RO function numkeys [key …] [arg …]`
-pub fn fcall_ro(args: Args<'_>) -> Result<Step, Reply> {
+pub fn fcall_ro(args: Args<'_>) -> Result<JobStep, Reply> {
     call(args, true)
 }
 
-fn call(args: Args<'_>, is_read_only: bool) -> Result<Step, Reply> {
+fn call(args: Args<'_>, is_read_only: bool) -> Result<JobStep, Reply> {
     parse_integer(args.at(2)).ok_or(Reply::error("ERR Bad number of keys provided"))?;
-    Ok(Step::Run(ScriptCall::of_function(args, keys(args)?, is_read_only)))
+    Ok(JobStep::Run(ScriptCall::of_function(args, keys(args)?, is_read_only)))
 }
 
 /// `FUNCTION LOAD [REPLACE] function-code`
-pub fn load(args: Args<'_>) -> Result<Step, Reply> {
+pub fn load(args: Args<'_>) -> Result<JobStep, Reply> {
     let last = args.count() - 1;
     if let Some(index) = (2..last).find(|index| !args.is(*index, "replace")) {
         return Err(Reply::error(format!("ERR Unknown option given: {}", one_line(args, index))));
     }
     let code = Bytes::copy_from_slice(args.at(last));
-    Ok(Step::Library(LibraryStep::Load { code, replaces: last > 2 }))
+    Ok(JobStep::Library(LibraryStep::Load { code, replaces: last > 2 }))
 }
 
 /// `FUNCTION RESTORE serialized-value [FLUSH|APPEND|REPLACE]`
-pub fn restore(args: Args<'_>) -> Result<Step, Reply> {
+pub fn restore(args: Args<'_>) -> Result<JobStep, Reply> {
     let (replaces, flushes) = match args.count() {
         3 => (false, false),
         4 if ["flush", "append", "replace"].iter().any(|policy| args.is(3, policy)) => {
@@ -65,22 +65,22 @@ pub fn restore(args: Args<'_>) -> Result<Step, Reply> {
             error => Reply::error(format!("ERR {error}")),
         })?,
     };
-    Ok(Step::Library(LibraryStep::Restore { codes, replaces, flushes }))
+    Ok(JobStep::Library(LibraryStep::Restore { codes, replaces, flushes }))
 }
 
 /// `FUNCTION DELETE library-name`
-pub fn delete(args: Args<'_>) -> Result<Step, Reply> {
-    Ok(Step::Library(LibraryStep::Delete(Bytes::copy_from_slice(args.at(2)))))
+pub fn delete(args: Args<'_>) -> Result<JobStep, Reply> {
+    Ok(JobStep::Library(LibraryStep::Delete(Bytes::copy_from_slice(args.at(2)))))
 }
 
 /// `FUNCTION FLUSH [ASYNC|SYNC]`
-pub fn flush(args: Args<'_>) -> Result<Step, Reply> {
+pub fn flush(args: Args<'_>) -> Result<JobStep, Reply> {
     check_flush(args, "ERR FUNCTION FLUSH only supports SYNC|ASYNC option")?;
-    Ok(Step::Library(LibraryStep::Flush))
+    Ok(JobStep::Library(LibraryStep::Flush))
 }
 
 /// `FUNCTION LIST [LIBRARYNAME pattern] [WITHCODE]`
-pub fn list(args: Args<'_>) -> Result<Step, Reply> {
+pub fn list(args: Args<'_>) -> Result<JobStep, Reply> {
     let (mut pattern, mut with_code, mut index) = (None, false, 2);
     while index < args.count() {
         if !with_code && args.is(index, "withcode") {
@@ -95,7 +95,10 @@ pub fn list(args: Args<'_>) -> Result<Step, Reply> {
         index += 1;
     }
     check_len("pattern", pattern.unwrap_or_default(), PATTERN_BYTES_MAX)?;
-    Ok(Step::Library(LibraryStep::List { pattern: pattern.map(Bytes::copy_from_slice), with_code }))
+    Ok(JobStep::Library(LibraryStep::List {
+        pattern: pattern.map(Bytes::copy_from_slice),
+        with_code,
+    }))
 }
 
 /// An argument as an error quotes it, on one line. The argument may be a library's source code.
@@ -104,8 +107,8 @@ fn one_line(args: Args<'_>, index: usize) -> String {
 }
 
 /// `FUNCTION DUMP`
-pub fn dump(_: Args<'_>) -> Result<Step, Reply> {
-    Ok(Step::Library(LibraryStep::Dump))
+pub fn dump(_: Args<'_>) -> Result<JobStep, Reply> {
+    Ok(JobStep::Library(LibraryStep::Dump))
 }
 
 /// `FUNCTION KILL`

@@ -11,7 +11,7 @@ use nodesync_commands::table::{
 };
 
 use crate::command::connection::submit;
-use crate::command::node_request::{Migration, NodeRequest};
+use crate::command::node_request::{MigrateRequest, NodeRequest};
 use crate::command::spec::HandlerResult;
 use crate::connection::state::ConnState;
 use crate::server::renames::original_name;
@@ -78,7 +78,7 @@ pub fn migrate(args: Args<'_>, conn: &mut ConnState) -> HandlerResult {
     let mut seen = BTreeSet::new();
     keys.retain(|key| !Database::is_reserved(key) && seen.insert(*key));
     let keys = keys.into_iter().map(|key| conn.profile.database.qualify(key)).collect();
-    let migration = Migration { host, port, database, timeout, copies, replaces, login, keys };
+    let migration = MigrateRequest { host, port, database, timeout, copies, replaces, login, keys };
     submit(NodeRequest::Migrate(Arc::new(migration)))
 }
 

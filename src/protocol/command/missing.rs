@@ -3,7 +3,7 @@
 //! Existing ACL rules and `rename-command` lines name such commands, and must be accepted. A
 //! mistyped name must remain an error.
 //!
-//! `tests/processes/redis_conf` tries all names that those servers have.
+//! `tests/processes/compatibility/redis_conf` tries all names that those servers have.
 
 const NAMES: &str = "\
     @array @vectorset arcount ardel ardelrange arget argetrange argrep arinfo arinsert \

@@ -10,7 +10,7 @@
 //! - `catalog`: COMMAND
 //! - `acl`: users; `rights` decides which user may call which command
 //!
-//! A handler returns a reply, a [`NodeRequest`] for the node, or a [`Step`] for the Lua
+//! A handler returns a reply, a [`NodeRequest`] for the node, or a [`JobStep`] for the Lua
 //! interpreter. `spec` defines these handler types, the handlers import `spec`, and `table` imports
 //! the handlers. `catalog` and `acl` need the finished table, so they get it as an argument.
 
@@ -57,18 +57,18 @@ mod tracking;
 pub use acl_file::{ACL_FILE_BYTES_MAX, check_acl_line, parse_acl_file};
 pub use audit::{audit_denial, call_event};
 pub use blocking_pop::BlockingPop;
-pub use client_filter::{ClientFilter, ClientKind, ClientTest};
+pub use client_filter::{ClientCondition, ClientFilter, ClientKind};
 pub(super) use connection::{authenticate, parse_consistency};
 pub use databases::{destination, existing, named as database_named};
 pub use lines::{help, tail_of};
 pub use migrate::secrets_from;
 pub use modules::MODULES;
 pub use monitor::shown;
-pub use node_request::Migration;
-pub use node_request::{HotKeysOptions, HotKeysRequest, NodeRequest, RdbContent, Unblocked};
-pub use position::{ClusterPosition, Position};
+pub use node_request::MigrateRequest;
+pub use node_request::{HotKeysOptions, HotKeysRequest, NodeRequest, RdbContent, UnblockMode};
+pub use position::{ClusterPosition, FeedPosition};
 pub(super) use pubsub::check_subscriber_mode;
-pub use reach::Reach;
+pub use reach::RequestKeys;
 pub use renames::parse_renames;
 pub use restore::{PAYLOAD_AT, calls_restore, is_restore, precedes_payload};
 pub use rights::{
@@ -78,9 +78,10 @@ pub use search::variant;
 pub use search_call::{SearchCall, SearchQuery};
 pub(super) use sentinel::{check_port, is_open_for_discovery};
 pub use spec::{
-    CommandSpec, CommandSpecExt, Handler, Response, TransactionStep, WITH_WORDS, without_mode,
+    CommandSpec, CommandSpecExt, Handler, HandlerResponse, TransactionStep, WITH_WORDS,
+    without_mode,
 };
-pub use step::{Guard, LibraryStep, Queued, ScriptCall, Step, Suspicion};
+pub use step::{CrashSuspicion, Guard, JobStep, LibraryStep, QueuedCommand, ScriptCall};
 pub use table::{TABLE, calls, find};
 
 #[cfg(test)]

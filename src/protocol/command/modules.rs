@@ -5,7 +5,7 @@
 use nodesync_base::types::RedisVersion;
 use nodesync_commands::table::{Args, Reply};
 
-use super::spec::{CommandSpec, HandlerResult, Response};
+use super::spec::{CommandSpec, HandlerResponse, HandlerResult};
 use crate::connection::state::ConnState;
 
 /// A module of Redis.
@@ -63,7 +63,7 @@ pub(super) fn described(conn: &ConnState) -> Reply {
 
 /// `MODULE LIST`
 pub fn list(_: Args<'_>, conn: &mut ConnState) -> HandlerResult {
-    Ok(Response::plain(described(conn)))
+    Ok(HandlerResponse::plain(described(conn)))
 }
 
 /// `MODULE LOAD`, `LOADEX` and `UNLOAD`

@@ -15,13 +15,13 @@ use nodesync_commands::table::Reply;
 
 use crate::command::blocking_pop::BlockingPop;
 use crate::command::client_filter::ClientFilter;
-use crate::command::position::{ClusterPosition, Position};
+use crate::command::position::{ClusterPosition, FeedPosition};
 use crate::command::search_call::SearchCall;
 use crate::connection::slow_call::LargePart;
-use crate::connection::topics::Listening;
+use crate::connection::topics::SubscriptionChange;
 use crate::connection::tracking::Tracking;
 use crate::psync::Psync;
-use crate::server::parameters::{BesidePolicy, Changes};
+use crate::server::parameters::{Changes, ChangesAroundPolicy};
 use crate::server::sentinel::SentinelQuery;
 use crate::server::shard::ShardQuery;
 
@@ -55,7 +55,7 @@ pub struct HotKeysOptions {
 
 /// The arguments of MIGRATE.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Migration {
+pub struct MigrateRequest {
     /// The name or the address of the target.
     pub host: String,
     /// The port of the target.
@@ -76,7 +76,7 @@ pub struct Migration {
 
 /// How CLIENT UNBLOCK ends the wait of a blocked client.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Unblocked {
+pub enum UnblockMode {
     /// As if the client's time-out had passed.
     AsTimedOut,
     /// With an error.
@@ -179,13 +179,13 @@ pub enum NodeRequest {
     ///
     /// The answer is the given reply. Earlier messages reach the client before that reply. After
     /// the reply, no message follows for an unsubscribed topic.
-    Listen(Listening, Reply),
+    Listen(SubscriptionChange, Reply),
     /// CHANGES. The answer is an `Array`: the index to continue from, and an `Array` of changes.
     Changes {
         /// The database whose changes are wanted.
         database: Database,
         /// The position to continue from. `None` for the present one.
-        since: Option<Position>,
+        since: Option<FeedPosition>,
         /// With `CLUSTER`: a position in each group, instead of `since`. Empty for the present
         /// positions.
         cluster: Option<ClusterPosition>,
@@ -231,7 +231,7 @@ pub enum NodeRequest {
     /// CLIENT TRACKINGINFO. The answer is that of [`Tracking::describe`].
     TrackingInfo {
         /// True if CLIENT CACHING applies to the next command.
-        is_called: bool,
+        has_caching_call: bool,
     },
     /// CLIENT KILL. The answer is the `Integer` number of closed connections, or with `is_one` an
     /// error if there is none.
@@ -261,9 +261,9 @@ pub enum NodeRequest {
         is_strong: bool,
     },
     /// MIGRATE. The answer is `OK`, `NOKEY` or an error.
-    Migrate(Arc<Migration>),
+    Migrate(Arc<MigrateRequest>),
     /// CLIENT UNBLOCK. The answer is the `Integer` 1 if the client with this id was blocked.
-    Unblock(u64, Unblocked),
+    Unblock(u64, UnblockMode),
     /// SCRIPT KILL and FUNCTION KILL. The answer is `OK`, or [`Reply::NOT_BUSY`].
     KillScript {
         /// True for FUNCTION KILL. It ends only a function, and SCRIPT KILL only a script.
@@ -280,7 +280,7 @@ pub enum NodeRequest {
         /// The encoded [`SetEvictionPolicy`](nodesync_commands::SetEvictionPolicy) for the log.
         command: Bytes,
         /// The other changes of the same CONFIG SET, which concern only this node.
-        others: Box<BesidePolicy>,
+        others: Box<ChangesAroundPolicy>,
     },
     /// CONFIG RESETSTAT.
     ResetStatistics,

@@ -14,7 +14,7 @@ use nodesync_commands::table::parse_u64;
 /// The client has all changes up to a log index, and perhaps some of the changes after it. The text
 /// form is `412`, or `412-3-500` (index, `changes`, `at`) within an entry.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Position {
+pub struct FeedPosition {
     /// The log index up to which the client has all changes.
     pub index: Index,
     /// The number of changes after `index` that the client has too.
@@ -23,46 +23,52 @@ pub struct Position {
     pub at: u64,
 }
 
-impl Position {
+impl FeedPosition {
     /// The position after all changes up to `index`.
-    pub fn behind(index: Index) -> Position {
-        Position { index, ..Position::default() }
+    pub fn behind(index: Index) -> FeedPosition {
+        FeedPosition { index, ..FeedPosition::default() }
     }
 
     /// Reads the text form.
-    pub(crate) fn parse(text: &[u8]) -> Option<Position> {
+    pub(crate) fn parse(text: &[u8]) -> Option<FeedPosition> {
         let parts: Option<Vec<u64>> = text.split(|byte| *byte == b'-').map(parse_u64).collect();
         match parts?[..] {
-            [index] => Some(Position::behind(index)),
-            [index, changes, at] => Some(Position { index, changes: changes.try_into().ok()?, at }),
+            [index] => Some(FeedPosition::behind(index)),
+            [index, changes, at] => {
+                Some(FeedPosition { index, changes: changes.try_into().ok()?, at })
+            }
             _ => None,
         }
     }
 }
 
-impl fmt::Display for Position {
+impl fmt::Display for FeedPosition {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match *self {
-            Position { index, changes: 0, at: 0 } => write!(f, "{index}"),
-            Position { index, changes, at } => write!(f, "{index}-{changes}-{at}"),
+            FeedPosition { index, changes: 0, at: 0 } => write!(f, "{index}"),
+            FeedPosition { index, changes, at } => write!(f, "{index}-{changes}-{at}"),
         }
     }
 }
 
-impl ByteForm for Position {
+impl ByteForm for FeedPosition {
     fn put(&self, out: &mut Vec<u8>) {
         (self.index, (self.changes as u64, self.at)).put(out);
     }
 
-    fn take(reader: &mut Reader<'_>) -> Result<Position, Malformed> {
+    fn take(reader: &mut Reader<'_>) -> Result<FeedPosition, Malformed> {
         let (index, (changes, at)): (Index, (u64, u64)) = ByteForm::take(reader)?;
-        Ok(Position { index, changes: changes.try_into().map_err(|_| Malformed("position"))?, at })
+        Ok(FeedPosition {
+            index,
+            changes: changes.try_into().map_err(|_| Malformed("position"))?,
+            at,
+        })
     }
 }
 
 /// The position of a client in the feed of each group. As text it is `1:412,2:97`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct ClusterPosition(pub BTreeMap<GroupId, Position>);
+pub struct ClusterPosition(pub BTreeMap<GroupId, FeedPosition>);
 
 impl ClusterPosition {
     /// Reads the text form, which names each group at most once.
@@ -71,7 +77,7 @@ impl ClusterPosition {
         for part in text.split(|byte| *byte == b',') {
             let colon = part.iter().position(|byte| *byte == b':')?;
             let group = GroupId(parse_u64(&part[..colon])?.try_into().ok()?);
-            let position = Position::parse(&part[colon + 1..])?;
+            let position = FeedPosition::parse(&part[colon + 1..])?;
             if positions.insert(group, position).is_some() {
                 return None;
             }
@@ -94,15 +100,15 @@ mod tests {
     #[test]
     fn a_position_reads_back() {
         for (text, position) in [
-            ("412", Position::behind(412)),
-            ("412-3-500", Position { index: 412, changes: 3, at: 500 }),
-            ("412-0-1", Position { index: 412, changes: 0, at: 1 }),
+            ("412", FeedPosition::behind(412)),
+            ("412-3-500", FeedPosition { index: 412, changes: 3, at: 500 }),
+            ("412-0-1", FeedPosition { index: 412, changes: 0, at: 1 }),
         ] {
-            assert_eq!(Position::parse(text.as_bytes()), Some(position));
+            assert_eq!(FeedPosition::parse(text.as_bytes()), Some(position));
             assert_eq!(position.to_string(), text);
         }
         for text in ["", "x", "-1", "412-", "412-3", "1-2-3-4", "1--2"] {
-            assert_eq!(Position::parse(text.as_bytes()), None, "{text}");
+            assert_eq!(FeedPosition::parse(text.as_bytes()), None, "{text}");
         }
     }
 }

@@ -12,11 +12,11 @@ use nodesync_commands::table::{Args, Reply, check_len, misused, parse_u64, synta
 
 use crate::command::connection::{parse_timeout, submit};
 use crate::command::node_request::NodeRequest;
-use crate::command::position::{ClusterPosition, Position};
+use crate::command::position::{ClusterPosition, FeedPosition};
 use crate::command::sentinel::check_open_topics;
 use crate::command::spec::{CommandSpec, HandlerResult};
 use crate::connection::state::ConnState;
-use crate::connection::topics::Listening;
+use crate::connection::topics::SubscriptionChange;
 
 /// The memory per topic of an UNSUBSCRIBE: for its reply, and for the change of the node's table.
 const CONFIRMATION_BYTES: usize = 208;
@@ -101,7 +101,7 @@ fn add_topics(
     conn.note_topics();
     let (begins, ends_tracking, is_slot_aware) = (true, false, conn.profile.is_slot_aware());
     submit_change(
-        Listening { begins, topics, ends_tracking, is_sentinel_only, is_slot_aware },
+        SubscriptionChange { begins, topics, ends_tracking, is_sentinel_only, is_slot_aware },
         replies,
     )
 }
@@ -130,7 +130,10 @@ fn remove_topics(
         replies.push(confirm(word, Reply::Bulk(name), conn.topics.count(kind)));
     }
     conn.note_topics();
-    submit_change(Listening { begins: false, topics, ..Listening::default() }, replies)
+    submit_change(
+        SubscriptionChange { begins: false, topics, ..SubscriptionChange::default() },
+        replies,
+    )
 }
 
 fn confirm(word: &'static str, name: Reply, count: i64) -> Reply {
@@ -138,7 +141,7 @@ fn confirm(word: &'static str, name: Reply, count: i64) -> Reply {
 }
 
 /// Submits a change of subscriptions. The `replies` are sent once the node has applied it.
-fn submit_change(listening: Listening, replies: Vec<Reply>) -> HandlerResult {
+fn submit_change(listening: SubscriptionChange, replies: Vec<Reply>) -> HandlerResult {
     submit(NodeRequest::Listen(listening, Reply::Several(replies)))
 }
 
@@ -180,7 +183,8 @@ pub fn changes(args: Args<'_>, conn: &mut ConnState) -> HandlerResult {
     }
     // A position within a log entry is valid only with COMMANDS, which can return a change in
     // parts.
-    let is_known = |since: &Position| in_commands || *since == Position::behind(since.index);
+    let is_known =
+        |since: &FeedPosition| in_commands || *since == FeedPosition::behind(since.index);
     let (since, cluster) = match args.at(2) {
         b"$" => (None, is_cluster.then(ClusterPosition::default)),
         text if is_cluster => {
@@ -191,7 +195,7 @@ pub fn changes(args: Args<'_>, conn: &mut ConnState) -> HandlerResult {
         }
         text => {
             let invalid = "ERR invalid index: it is a number from CHANGES, or $";
-            (Some(Position::parse(text).filter(is_known).ok_or(Reply::error(invalid))?), None)
+            (Some(FeedPosition::parse(text).filter(is_known).ok_or(Reply::error(invalid))?), None)
         }
     };
     let database = conn.profile.database;

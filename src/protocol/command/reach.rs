@@ -9,20 +9,20 @@ use crate::command::table::find;
 
 /// The keys of a request that affects nothing but these keys.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Reach<'a> {
+pub struct RequestKeys<'a> {
     /// The keys, in order.
     pub keys: Vec<&'a [u8]>,
     /// True if the request can change the keys.
     pub writes: bool,
 }
 
-impl Reach<'_> {
+impl RequestKeys<'_> {
     /// The keys of the request with these words.
     ///
     /// # Errors
     /// A sentence for the user, if the request is invalid or acts on more than the keys that it
     /// names: on all keys, on the connection or on the node.
-    pub fn of<W: AsRef<[u8]>>(words: &[W]) -> Result<Reach<'_>, String> {
+    pub fn of<W: AsRef<[u8]>>(words: &[W]) -> Result<RequestKeys<'_>, String> {
         let (request, spans) = Args::join(words).ok_or("the command is too long")?;
         let args = Args::new(&request, &spans);
         let name = words.first().map_or(&[][..], AsRef::as_ref);
@@ -42,7 +42,7 @@ impl Reach<'_> {
             let found = row.words(args, words.len()).ok_or("the number of keys is wrong")?;
             keys.extend(found.map(|at| words[at].as_ref()));
         }
-        Ok(Reach { writes: !keys.is_empty() && !spec.has_flag("readonly"), keys })
+        Ok(RequestKeys { writes: !keys.is_empty() && !spec.has_flag("readonly"), keys })
     }
 }
 
@@ -53,7 +53,7 @@ mod tests {
     /// The keys of a request, in brackets if it may change them.
     fn reach(line: &str) -> Result<String, String> {
         let words: Vec<&str> = line.split_whitespace().collect();
-        let Reach { keys, writes } = Reach::of(&words)?;
+        let RequestKeys { keys, writes } = RequestKeys::of(&words)?;
         let keys: Vec<_> = keys.into_iter().map(String::from_utf8_lossy).collect();
         Ok(if writes { format!("[{}]", keys.join(" ")) } else { keys.join(" ") })
     }

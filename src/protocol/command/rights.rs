@@ -19,13 +19,13 @@ use nodesync_search::{Catalog, Definition};
 
 use crate::command::catalog::is_in;
 use crate::command::spec::{CommandSpec, Handler};
-use crate::server::access::Reason;
+use crate::server::access::DenialReason;
 
 /// A missing right.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Denied<'a> {
     /// The kind of `object`.
-    pub reason: Reason,
+    pub reason: DenialReason,
     /// The command, database, key or channel.
     pub object: &'a [u8],
 }
@@ -36,19 +36,19 @@ impl Denied<'_> {
     pub fn text(&self, user: &str, names_all: bool) -> String {
         let object = String::from_utf8_lossy(self.object);
         match self.reason {
-            Reason::Key if names_all => {
+            DenialReason::Key if names_all => {
                 format!("User {user} has no permissions to access the '{object}' key")
             }
-            Reason::Channel if names_all => {
+            DenialReason::Channel if names_all => {
                 format!("User {user} has no permissions to access the '{object}' channel")
             }
-            Reason::Database if names_all => {
+            DenialReason::Database if names_all => {
                 format!("User {user} has no permissions to access database {object}")
             }
-            Reason::Database => "No permissions to access database".into(),
-            Reason::Key => "No permissions to access a key".into(),
-            Reason::Channel => "No permissions to access a channel".into(),
-            Reason::Auth | Reason::Certificate | Reason::Command => {
+            DenialReason::Database => "No permissions to access database".into(),
+            DenialReason::Key => "No permissions to access a key".into(),
+            DenialReason::Channel => "No permissions to access a channel".into(),
+            DenialReason::Auth | DenialReason::Certificate | DenialReason::Command => {
                 format!("User {user} has no permissions to run the '{object}' command")
             }
         }
@@ -84,21 +84,21 @@ fn check_grants<'a>(
     selected: Database,
 ) -> Result<(), (usize, Denied<'a>)> {
     if let Some(object) = forbidden_database(grants, spec, args, selected) {
-        return Err((0, Denied { reason: Reason::Database, object }));
+        return Err((0, Denied { reason: DenialReason::Database, object }));
     }
     let argument = (spec.name == "select").then(|| args.at(1));
     if !spec.needs_no_auth() && !allows_command(grants, spec, argument) {
-        return Err((0, Denied { reason: Reason::Command, object: spec.name.as_bytes() }));
+        return Err((0, Denied { reason: DenialReason::Command, object: spec.name.as_bytes() }));
     }
     // Many existing rules deny only SYNC. PSYNC shows the same data, so it needs both rights.
     if spec.name == "psync" && !allows_name(grants, spec, "sync", None) {
-        return Err((0, Denied { reason: Reason::Command, object: b"sync" }));
+        return Err((0, Denied { reason: DenialReason::Command, object: b"sync" }));
     }
     let denied = |reason, place| (place, Denied { reason, object: args.at(place) });
     if let Some(channels) = spec.channels {
         let mut words = channel_words(channels, args.count());
         return match words.find(|place| !allows_channel(grants, channels, args.at(*place))) {
-            Some(place) => Err(denied(Reason::Channel, place)),
+            Some(place) => Err(denied(DenialReason::Channel, place)),
             None => Ok(()),
         };
     }
@@ -118,18 +118,20 @@ fn check_grants<'a>(
                 return Ok(());
             }
             ShownKeys::Prefixes if allows_prefixes(grants, args) => return Ok(()),
-            ShownKeys::Prefixes => return Err((1, Denied { reason: Reason::Key, object: b"*" })),
+            ShownKeys::Prefixes => {
+                return Err((1, Denied { reason: DenialReason::Key, object: b"*" }));
+            }
             ShownKeys::All | ShownKeys::Range => None,
             ShownKeys::Matching(place) => place.word(args).and_then(|at| args.rest(at).next()),
         };
         return match may_read(pattern.unwrap_or(b"*")) {
             true => Ok(()),
-            false => Err((1, Denied { reason: Reason::Key, object: b"*" })),
+            false => Err((1, Denied { reason: DenialReason::Key, object: b"*" })),
         };
     }
     for (place, keys) in spec.key_words(args, args.count()) {
         if !grants.allow_key(args.at(place), keys.usage_in(args).right) {
-            return Err(denied(Reason::Key, place));
+            return Err(denied(DenialReason::Key, place));
         }
     }
     Ok(())
@@ -223,7 +225,7 @@ pub fn check_indexes<'a>(
     // An invalid request changes nothing, and gets its own error later.
     let Ok(Command::ChangeCatalog(catalog_change)) = command else { return Ok(()) };
     let checked = catalog_change.change.check_within(&catalog.get(), &allowed);
-    checked.map_err(|_| Denied { reason: Reason::Key, object: args.at(1) })
+    checked.map_err(|_| Denied { reason: DenialReason::Key, object: args.at(1) })
 }
 
 /// The prefixes of the keys whose indexes a user may change by this command. `None` for all keys.

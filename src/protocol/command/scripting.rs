@@ -1,32 +1,32 @@
-//! Parses EVAL, EVALSHA and the SCRIPT subcommands into a [`Step`], which the Lua interpreter runs
-//! later. SCRIPT KILL must not wait for the interpreter, so it becomes a [`NodeRequest`].
+//! Parses EVAL, EVALSHA and the SCRIPT subcommands into a [`JobStep`], which the Lua interpreter
+//! runs later. SCRIPT KILL must not wait for the interpreter, so it becomes a [`NodeRequest`].
 
 use nodesync_commands::table::{Args, Reply, integer, misused};
 
 use crate::command::connection::submit;
 use crate::command::node_request::NodeRequest;
 use crate::command::spec::HandlerResult;
-use crate::command::step::{ScriptCall, Step};
+use crate::command::step::{JobStep, ScriptCall};
 use crate::connection::state::ConnState;
 
 /// `EVAL script numkeys [key …] [arg …]`
-pub fn eval(args: Args<'_>) -> Result<Step, Reply> {
-    Ok(Step::Run(ScriptCall::new(args, keys(args)?, false, false)))
+pub fn eval(args: Args<'_>) -> Result<JobStep, Reply> {
+    Ok(JobStep::Run(ScriptCall::new(args, keys(args)?, false, false)))
 }
 
 /// `EVAL_RO script numkeys [key …] [arg …]`
-pub fn eval_ro(args: Args<'_>) -> Result<Step, Reply> {
-    Ok(Step::Run(ScriptCall::new(args, keys(args)?, false, true)))
+pub fn eval_ro(args: Args<'_>) -> Result<JobStep, Reply> {
+    Ok(JobStep::Run(ScriptCall::new(args, keys(args)?, false, true)))
 }
 
 /// `EVALSHA sha1 numkeys [key …] [arg …]`
-pub fn evalsha(args: Args<'_>) -> Result<Step, Reply> {
-    Ok(Step::Run(ScriptCall::new(args, keys(args)?, true, false)))
+pub fn evalsha(args: Args<'_>) -> Result<JobStep, Reply> {
+    Ok(JobStep::Run(ScriptCall::new(args, keys(args)?, true, false)))
 }
 
 /// `EVALSHA_RO sha1 numkeys [key …] [arg …]`
-pub fn evalsha_ro(args: Args<'_>) -> Result<Step, Reply> {
-    Ok(Step::Run(ScriptCall::new(args, keys(args)?, true, true)))
+pub fn evalsha_ro(args: Args<'_>) -> Result<JobStep, Reply> {
+    Ok(JobStep::Run(ScriptCall::new(args, keys(args)?, true, true)))
 }
 
 /// Parses and checks the `numkeys` argument.
@@ -39,23 +39,23 @@ pub(super) fn keys(args: Args<'_>) -> Result<usize, Reply> {
 }
 
 /// `SCRIPT LOAD script`
-pub fn load(args: Args<'_>) -> Result<Step, Reply> {
-    Ok(Step::Load(args.at(2).to_vec()))
+pub fn load(args: Args<'_>) -> Result<JobStep, Reply> {
+    Ok(JobStep::Load(args.at(2).to_vec()))
 }
 
 /// `SCRIPT EXISTS sha1 …`
-pub fn exists(args: Args<'_>) -> Result<Step, Reply> {
-    Ok(Step::Exists(args.rest(2).map(<[u8]>::to_ascii_lowercase).collect()))
+pub fn exists(args: Args<'_>) -> Result<JobStep, Reply> {
+    Ok(JobStep::Exists(args.rest(2).map(<[u8]>::to_ascii_lowercase).collect()))
 }
 
 /// `SCRIPT SHOW sha1` (Valkey 8)
-pub fn show(args: Args<'_>) -> Result<Step, Reply> {
-    Ok(Step::Show(args.at(2).to_ascii_lowercase()))
+pub fn show(args: Args<'_>) -> Result<JobStep, Reply> {
+    Ok(JobStep::Show(args.at(2).to_ascii_lowercase()))
 }
 
 /// `SCRIPT FLUSH [ASYNC|SYNC]`
-pub fn flush(args: Args<'_>) -> Result<Step, Reply> {
-    check_flush(args, "ERR SCRIPT FLUSH only support SYNC|ASYNC option").map(|()| Step::Flush)
+pub fn flush(args: Args<'_>) -> Result<JobStep, Reply> {
+    check_flush(args, "ERR SCRIPT FLUSH only support SYNC|ASYNC option").map(|()| JobStep::Flush)
 }
 
 pub(super) fn check_flush(args: Args<'_>, complaint: &'static str) -> Result<(), Reply> {

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use nodesync_base::codec::byte_form;
 use nodesync_commands::{LabelQuery, LabelScope, SearchRow, search_row};
 
-use crate::connection::state::Account;
+use crate::connection::state::AclUser;
 
 /// The part of a search command that each Raft group gets.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -30,7 +30,7 @@ pub struct SearchCall {
     /// The command's row in the table of search commands.
     pub row: &'static SearchRow,
     /// The client's user, who owns its cursors.
-    pub user: Account,
+    pub user: AclUser,
     /// The user's name, which the log records with any deletions.
     pub author: Option<String>,
     /// The prefixes of the keys that the command may delete. `None` for all keys, or if it only
@@ -53,7 +53,7 @@ impl SearchCall {
         SearchCall {
             query: SearchQuery { words, readable: None, is_strong: true },
             row,
-            user: Account::default(),
+            user: AclUser::default(),
             author: None,
             deletable: None,
             later_keys: Bytes::new(),

@@ -121,7 +121,8 @@ pub fn is_open_for_discovery(conn: &ConnState, spec: &CommandSpec) -> bool {
         "client|setinfo",
         "client|setname",
         "ping",
-        // Such subscriptions get only the events of Sentinel: see `Listening::is_sentinel_only`.
+        // Such subscriptions get only the events of Sentinel: see
+        // `SubscriptionChange::is_sentinel_only`.
         "psubscribe",
         "punsubscribe",
         "subscribe",

@@ -7,29 +7,29 @@
 use nodesync_commands::table::{Args, Channels, Parsed, Reply, ReplyShape, Spec};
 
 use crate::command::node_request::NodeRequest;
-use crate::command::step::Step;
+use crate::command::step::JobStep;
 use crate::connection::state::{ConnState, SLOT_AWARE};
 
 /// One row of the table: a command, or a subcommand such as `client|id`.
 pub type CommandSpec = Spec<Handler>;
 
 /// The result of a command that runs on the connection: a reply, or a request to the node.
-pub enum Response {
+pub enum HandlerResponse {
     /// The reply is ready.
     Now(Reply, ReplyShape),
     /// The reply is the node's answer to this request.
-    Ask(NodeRequest, ReplyShape),
+    Submit(NodeRequest, ReplyShape),
 }
 
-impl Response {
+impl HandlerResponse {
     /// An immediate reply that needs no special shape.
-    pub fn plain(reply: Reply) -> Response {
-        Response::Now(reply, ReplyShape::Plain)
+    pub fn plain(reply: Reply) -> HandlerResponse {
+        HandlerResponse::Now(reply, ReplyShape::Plain)
     }
 }
 
 /// The result of a handler that runs on the connection. An error is the reply.
-pub(super) type HandlerResult = Result<Response, Reply>;
+pub(super) type HandlerResult = Result<HandlerResponse, Reply>;
 
 /// The function that serves a command.
 #[derive(Clone, Copy)]
@@ -37,7 +37,7 @@ pub enum Handler {
     /// Parses a command that reads or writes keys. The connection executes it later.
     Store(for<'a> fn(Args<'a>) -> Parsed<'a>),
     /// Parses a command that needs the Lua interpreter.
-    Script(fn(Args<'_>) -> Result<Step, Reply>),
+    Script(fn(Args<'_>) -> Result<JobStep, Reply>),
     /// Runs at once, on the state of the connection.
     Session(fn(Args<'_>, &mut ConnState) -> HandlerResult),
     /// Answers from the table of commands alone.
@@ -138,7 +138,7 @@ impl CommandSpecExt for CommandSpec {
                 /// COMMAND GETKEYSANDFLAGS answers each key with two lists.
                 const WORD_REPLY_BYTES: usize = 320;
                 let _scratch = conn.count_scratch(args.count() * WORD_REPLY_BYTES);
-                describe(args, table).map(Response::plain)
+                describe(args, table).map(HandlerResponse::plain)
             }
             _ => Err(Reply::error("ERR this command is not allowed in a transaction")),
         }

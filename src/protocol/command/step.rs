@@ -1,7 +1,7 @@
 //! The parsed form of the commands that run in the Lua interpreter.
 //!
 //! A connection collects such commands into a *job*: some scripts of a pipeline with the commands
-//! between them, or a whole transaction that has a script. A [`Step`] is one command of a job.
+//! between them, or a whole transaction that has a script. A [`JobStep`] is one command of a job.
 //! Steps own their bytes, because a job may run on another thread or another node.
 
 use std::sync::Arc;
@@ -20,7 +20,7 @@ const HEAD_WORDS: usize = 3;
 
 /// One command of a job.
 #[derive(Clone, Debug)]
-pub enum Step {
+pub enum JobStep {
     /// EVAL, FCALL and their relatives.
     Run(ScriptCall),
     /// SCRIPT LOAD, with the text.
@@ -34,7 +34,7 @@ pub enum Step {
     /// A subcommand of FUNCTION.
     Library(LibraryStep),
     /// A command on keys, in a transaction that also has a script.
-    Store(Queued),
+    Store(QueuedCommand),
     /// One encoded command of a pipeline, which may be an EXEC or a WATCH.
     ///
     /// Its outcome comes from applying the log. In a bundle, the steps that are forwarded to
@@ -51,18 +51,18 @@ pub enum Step {
     Guard(Guard),
 }
 
-impl Step {
+impl JobStep {
     /// The memory of the step's lists, without the bytes of its request.
     pub fn list_bytes(&self) -> usize {
         match self {
-            Step::Run(call) => size_of_val(&call.words[..]),
-            Step::Exists(digests) => size_of_val(&digests[..]),
+            JobStep::Run(call) => size_of_val(&call.words[..]),
+            JobStep::Exists(digests) => size_of_val(&digests[..]),
             _ => 0,
         }
     }
 }
 
-/// The fields of a [`Step::Guard`], which a node must still be able to decode.
+/// The fields of a [`JobStep::Guard`], which a node must still be able to decode.
 #[derive(Clone, Debug)]
 pub struct Guard {
     keys: Vec<Key>,
@@ -114,7 +114,7 @@ pub struct ScriptCall {
     /// True for EVAL_RO, EVALSHA_RO and FCALL_RO.
     pub is_read_only: bool,
     /// Set once the call was delegated to a leader: the mark of the latest delegation.
-    pub suspicion: Option<Suspicion>,
+    pub suspicion: Option<CrashSuspicion>,
 }
 
 /// Marks the scripts of one delegated proposal as suspects, because any of them may crash the
@@ -123,54 +123,54 @@ pub struct ScriptCall {
 /// The mark stays with a call that returns to its connection, or becomes a transaction across
 /// groups.
 #[derive(Clone, Debug, Default)]
-pub struct Suspicion {
+pub struct CrashSuspicion {
     is_cleared: Arc<AtomicBool>,
 }
 
-impl Suspicion {
+impl CrashSuspicion {
     /// Notes that the leader has survived the calls.
     pub fn clear(&self) {
         self.is_cleared.store(true, Ordering::Relaxed);
     }
 }
 
-impl PartialEq for Suspicion {
-    fn eq(&self, other: &Suspicion) -> bool {
+impl PartialEq for CrashSuspicion {
+    fn eq(&self, other: &CrashSuspicion) -> bool {
         Arc::ptr_eq(&self.is_cleared, &other.is_cleared)
     }
 }
 
 /// A command on keys in a transaction.
 #[derive(Clone, Debug)]
-pub struct Queued {
+pub struct QueuedCommand {
     /// The command, encoded as for the log.
     pub encoded: Vec<u8>,
     /// How the command's outcome becomes a reply.
     pub shape: ReplyShape,
 }
 
-impl Step {
+impl JobStep {
     /// True if the step cannot write.
     pub fn is_read_only(&self) -> bool {
         matches!(
             self,
-            Step::Run(ScriptCall { is_read_only: true, .. })
-                | Step::Exists(_)
-                | Step::Show(_)
-                | Step::Protect(_)
-                | Step::Guard(_)
-                | Step::Library(LibraryStep::List { .. } | LibraryStep::Dump)
+            JobStep::Run(ScriptCall { is_read_only: true, .. })
+                | JobStep::Exists(_)
+                | JobStep::Show(_)
+                | JobStep::Protect(_)
+                | JobStep::Guard(_)
+                | JobStep::Library(LibraryStep::List { .. } | LibraryStep::Dump)
         )
     }
 
     /// The SHA-1, in lower case, of each script that the step names without its text.
     pub fn script_names(&self) -> impl Iterator<Item = Vec<u8>> {
         let (called, asked) = match self {
-            Step::Run(call) if call.is_by_sha && !call.is_function => {
+            JobStep::Run(call) if call.is_by_sha && !call.is_function => {
                 (Some(call.script()), &[][..])
             }
-            Step::Exists(names) => (None, &names[..]),
-            Step::Show(name) => (None, std::slice::from_ref(name)),
+            JobStep::Exists(names) => (None, &names[..]),
+            JobStep::Show(name) => (None, std::slice::from_ref(name)),
             _ => (None, &[][..]),
         };
         called.into_iter().chain(asked.iter().map(Vec::as_slice)).map(<[u8]>::to_ascii_lowercase)
@@ -181,31 +181,33 @@ impl Step {
     /// A stored name includes the database prefix. `name` is a scratch buffer.
     pub fn for_each_declared_key(&self, name: &mut Vec<u8>, visit: &mut dyn FnMut(&[u8])) {
         match self {
-            Step::Run(call) => {
+            JobStep::Run(call) => {
                 for key in call.keys() {
                     name.clear();
                     call.database.qualify_into(key, name);
                     visit(name);
                 }
             }
-            Step::Store(queued) => queued.command().for_each_key(&mut |key| visit(key)),
+            JobStep::Store(queued) => queued.command().for_each_key(&mut |key| visit(key)),
             _ => {}
         }
     }
 
     /// True if the step can change the function libraries.
     pub fn changes_libraries(&self) -> bool {
-        matches!(self, Step::Library(_)) && !self.is_read_only()
+        matches!(self, JobStep::Library(_)) && !self.is_read_only()
     }
 
     /// The feature level that the step needs.
     pub(crate) fn level(&self) -> Level {
         match self {
-            Step::Store(queued) => queued.command().level(),
-            Step::Run(ScriptCall { is_function: true, .. }) | Step::Library(_) => Level::STREAMS,
-            Step::Show(_) => Level::NEWER_CALLS,
-            Step::Protect(_) => Level::PROTECTED_DOCUMENTS,
-            Step::Guard(_) => Level::PIPELINES,
+            JobStep::Store(queued) => queued.command().level(),
+            JobStep::Run(ScriptCall { is_function: true, .. }) | JobStep::Library(_) => {
+                Level::STREAMS
+            }
+            JobStep::Show(_) => Level::NEWER_CALLS,
+            JobStep::Protect(_) => Level::PROTECTED_DOCUMENTS,
+            JobStep::Guard(_) => Level::PIPELINES,
             _ => Level::SCRIPTS,
         }
     }
@@ -214,16 +216,16 @@ impl Step {
     ///
     /// While some member is too old for the step, the error is the reply. No scripts exist then, so
     /// a lookup finds none and a flush succeeds.
-    pub fn admitted(mut self, database: Database, conn: &ConnState) -> Result<Step, Reply> {
-        if let Step::Run(call) = &mut self {
+    pub fn admitted(mut self, database: Database, conn: &ConnState) -> Result<JobStep, Reply> {
+        if let JobStep::Run(call) = &mut self {
             call.database = database;
         }
         match self {
             step if conn.node.level >= step.level() => Ok(step),
-            Step::Exists(names) => Err(Reply::Array(vec![Reply::Integer(0); names.len()])),
-            Step::Flush => Err(Reply::OK),
-            Step::Library(LibraryStep::Flush) => Err(Reply::OK),
-            Step::Library(LibraryStep::List { .. }) => Err(Reply::Array(Vec::new())),
+            JobStep::Exists(names) => Err(Reply::Array(vec![Reply::Integer(0); names.len()])),
+            JobStep::Flush => Err(Reply::OK),
+            JobStep::Library(LibraryStep::Flush) => Err(Reply::OK),
+            JobStep::Library(LibraryStep::List { .. }) => Err(Reply::Array(Vec::new())),
             _ => Err(not_allowed_yet()),
         }
     }
@@ -277,7 +279,7 @@ impl ScriptCall {
     }
 }
 
-impl Queued {
+impl QueuedCommand {
     /// Decodes the command.
     pub fn command(&self) -> Command<'_> {
         let command = Command::decode_all(&self.encoded).next().and_then(Result::ok);

@@ -13,7 +13,7 @@ use crate::command::connection::{reply_now, submit};
 use crate::command::node_request::NodeRequest;
 use crate::command::spec::HandlerResult;
 use crate::connection::state::ConnState;
-use crate::connection::tracking::{Choice, Tracking};
+use crate::connection::tracking::{Tracking, TrackingMode};
 
 /// `CLIENT TRACKING ON|OFF [REDIRECT id] [PREFIX prefix …] [BCAST] [OPTIN] [OPTOUT] [NOLOOP]`
 pub fn tracking(args: Args<'_>, conn: &mut ConnState) -> HandlerResult {
@@ -91,9 +91,9 @@ impl<'a> TrackingArguments<'a> {
             (true, true) => {
                 return error("ERR You can't specify both OPTIN mode and OPTOUT mode");
             }
-            (true, false) => Choice::OptIn,
-            (false, true) => Choice::OptOut,
-            (false, false) => Choice::All,
+            (true, false) => TrackingMode::OptIn,
+            (false, true) => TrackingMode::OptOut,
+            (false, false) => TrackingMode::All,
         };
         let present = conn.caching.tracking.as_ref();
         if present.is_some_and(|present| present.prefixes.is_some() != self.broadcasts) {
@@ -102,8 +102,9 @@ impl<'a> TrackingArguments<'a> {
                  client, and then re-enabling it with a different mode.",
             );
         }
-        let has_switched =
-            |present: Choice| present != choice && present != Choice::All && choice != Choice::All;
+        let has_switched = |present: TrackingMode| {
+            present != choice && present != TrackingMode::All && choice != TrackingMode::All
+        };
         if present.is_some_and(|present| has_switched(present.choice)) {
             return error(
                 "ERR You can't switch OPTIN/OPTOUT mode before disabling tracking for this \
@@ -172,8 +173,8 @@ pub fn caching(args: Args<'_>, conn: &mut ConnState) -> HandlerResult {
             );
         }
         _ if !is_yes && !args.is(2, "no") => return Err(syntax_error()),
-        Some(Choice::OptIn) if is_yes => {}
-        Some(Choice::OptOut) if !is_yes => {}
+        Some(TrackingMode::OptIn) if is_yes => {}
+        Some(TrackingMode::OptOut) if !is_yes => {}
         _ if is_yes => {
             return error(
                 "ERR CLIENT CACHING YES is only valid when tracking is enabled in OPTIN mode.",
@@ -185,7 +186,7 @@ pub fn caching(args: Args<'_>, conn: &mut ConnState) -> HandlerResult {
             );
         }
     }
-    conn.caching.is_called = true;
+    conn.caching.has_caching_call = true;
     reply_now(Reply::OK)
 }
 
@@ -196,5 +197,5 @@ pub fn getredir(_: Args<'_>, conn: &mut ConnState) -> HandlerResult {
 
 /// `CLIENT TRACKINGINFO`
 pub fn trackinginfo(_: Args<'_>, conn: &mut ConnState) -> HandlerResult {
-    submit(NodeRequest::TrackingInfo { is_called: conn.caching.is_called })
+    submit(NodeRequest::TrackingInfo { has_caching_call: conn.caching.has_caching_call })
 }

@@ -55,7 +55,7 @@ pub struct KeyUse {
 
 /// Answered commands that are not yet in the node's statistics.
 #[derive(Debug, Default)]
-pub struct Answered {
+pub struct CommandStats {
     /// Calls by command and time.
     pub calls: Vec<CallCount>,
     /// The code (the first word) of each error reply, and how often it occurred.
@@ -72,7 +72,7 @@ pub struct Answered {
     pub misses: u64,
 }
 
-impl Answered {
+impl CommandStats {
     /// True if the node should collect these statistics now.
     pub fn is_due(&self) -> bool {
         let is_awaited = !self.errors.is_empty() || !self.slow.is_empty() || !self.shown.is_empty();
@@ -122,9 +122,9 @@ impl RunCalls {
 
 /// Counts the calls, errors and times of one connection's commands.
 #[derive(Debug, Default)]
-pub struct Calls {
+pub struct CallCounter {
     /// The statistics of answered commands, until the node collects them.
-    pub answered: Answered,
+    pub answered: CommandStats,
     /// The requests queued since MULTI, if the transaction stays open after a run.
     pub queued: Option<Box<QueuedRequests>>,
     /// The commands of the current run.
@@ -143,7 +143,7 @@ pub struct Calls {
     pub reply_lens: Vec<usize>,
 }
 
-/// The fields of [`Calls`] that a blocked client keeps while it is parked (see `parked.rs`).
+/// The fields of [`CallCounter`] that a blocked client keeps while it is parked (see `parked.rs`).
 #[derive(Debug)]
 pub struct ParkedCalls {
     counts: Box<[CallCount]>,
@@ -161,7 +161,7 @@ impl ParkedCalls {
     }
 }
 
-impl Calls {
+impl CallCounter {
     /// True if only one command is under way, and all earlier ones are in the node's statistics.
     pub fn may_park(&self) -> bool {
         let is_alone = self.next == (0, 0) && self.run.untimed.is_empty();
@@ -178,11 +178,11 @@ impl Calls {
     }
 
     /// Restores the counts of a parked client.
-    pub fn unpark(parked: ParkedCalls) -> Calls {
+    pub fn unpark(parked: ParkedCalls) -> CallCounter {
         let ParkedCalls { counts, requests, shown, took, counts_keys } = parked;
         let (counts, requests, shown) = (counts.into(), requests.into(), shown.into());
         let run = RunCalls { counts, requests, shown, ..RunCalls::default() };
-        Calls { run, took, counts_keys, ..Calls::default() }
+        CallCounter { run, took, counts_keys, ..CallCounter::default() }
     }
 
     /// Counts a command that is executed, or joins the run.

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use nodesync_base::types::UnixTime;
 
-use super::calls::{Calls, ParkedCalls};
+use super::calls::{CallCounter, ParkedCalls};
 use super::node_state::NodeState;
 use super::state::{ConnState, Profile, ReplyMode};
 use super::topics::Topics;
@@ -153,7 +153,7 @@ impl ParkedConn {
             has_carried_message: self.has_carried_message,
             has_direct_message: self.has_direct_message,
             replies: self.replies,
-            calls: Calls::unpark(self.calls),
+            calls: CallCounter::unpark(self.calls),
             replication: self.replication,
             topics,
             caching,

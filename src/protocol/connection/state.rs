@@ -17,15 +17,15 @@ use nodesync_commands::Command;
 use nodesync_commands::table::{Args, excerpt};
 use parking_lot::Mutex;
 
-use crate::connection::calls::{Answered, Calls};
+use crate::connection::calls::{CallCounter, CommandStats};
 use crate::connection::node_state::NodeState;
-use crate::connection::topics::{Listening, Topics};
+use crate::connection::topics::{SubscriptionChange, Topics};
 use crate::connection::tracking::{Tracking, TrackingState};
 use crate::framing::Protocol;
 use crate::framing::push::CHANNEL;
-use crate::framing::resp::Bounds;
+use crate::framing::resp::RequestLimits;
 use crate::psync::ReplicationOptions;
-use crate::server::access::{AclDenial, Reason};
+use crate::server::access::{AclDenial, DenialReason};
 use crate::server::audit::{AuditEvent, AuditKind, AuditedClient};
 use crate::server::info::ServerInfo;
 
@@ -48,7 +48,7 @@ pub enum MoveNotice {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Profile {
     /// The user.
-    pub user: Account,
+    pub user: AclUser,
     /// True if AUTH has succeeded, or if the user accepts any password.
     pub is_authenticated: bool,
     /// True if the client has connected to `--sentinel-port`.
@@ -105,23 +105,23 @@ pub struct Profile {
 
 /// The ACL user of a connection, with its rights as of the latest command. Initially `default`.
 #[derive(Clone, PartialEq, Eq)]
-pub struct Account {
+pub struct AclUser {
     name: Option<Arc<str>>,
     rights: Arc<User>,
 }
 
-impl Default for Account {
-    fn default() -> Account {
+impl Default for AclUser {
+    fn default() -> AclUser {
         // Scripts often need a new connection, which should not have to build a user.
         static NO_RIGHTS: LazyLock<Arc<User>> = LazyLock::new(Arc::default);
-        Account { name: None, rights: Arc::clone(&NO_RIGHTS) }
+        AclUser { name: None, rights: Arc::clone(&NO_RIGHTS) }
     }
 }
 
-impl Account {
+impl AclUser {
     /// The user `name`.
-    pub fn new(name: &str, rights: Arc<User>) -> Account {
-        Account { name: (name != Users::DEFAULT).then(|| name.into()), rights }
+    pub fn new(name: &str, rights: Arc<User>) -> AclUser {
+        AclUser { name: (name != Users::DEFAULT).then(|| name.into()), rights }
     }
 
     /// The user's name.
@@ -135,7 +135,7 @@ impl Account {
     }
 }
 
-impl fmt::Debug for Account {
+impl fmt::Debug for AclUser {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(self.name())
     }
@@ -226,7 +226,7 @@ pub struct ConnState {
     /// Whether the next replies are written.
     pub(crate) replies: ReplyMode,
     /// The counts of the commands.
-    pub calls: Calls,
+    pub calls: CallCounter,
     /// The time for which DEBUG SLEEP delays this client.
     pub pause: Option<Duration>,
     /// The options of REPLCONF.
@@ -277,7 +277,7 @@ impl ConnState {
             ending_tracking: None,
             former_trackings: 0,
             replies: ReplyMode::On,
-            calls: Calls::default(),
+            calls: CallCounter::default(),
             pause: None,
             replication: ReplicationOptions::default(),
             topics: Topics::default(),
@@ -323,7 +323,7 @@ impl ConnState {
         let default = users.get(Users::DEFAULT).unwrap_or_default();
         let is_open = !users.need_login(self.server_info.password_digest())
             && (self.knows_users || !self.server_info.access.has_declared_users);
-        self.act_as(Account::new(Users::DEFAULT, default), is_open);
+        self.act_as(AclUser::new(Users::DEFAULT, default), is_open);
     }
 
     /// Changes to the user that the client's certificate names, if the node knows its users.
@@ -331,17 +331,17 @@ impl ConnState {
         let (Some(names), true) = (&self.certified_names, self.knows_users) else { return };
         let found = self.server_info.access.users.get().first_enabled(names);
         if let Some((name, user)) = found {
-            let account = Account::new(name, user);
+            let account = AclUser::new(name, user);
             return self.act_as(account, true);
         }
         // As in Redis, the user stays `default`, and the client may still send AUTH.
         let name = names.first().map_or("", String::as_str);
-        self.note_refusal(Reason::Certificate, b"", name.as_bytes());
+        self.log_denial(DenialReason::Certificate, b"", name.as_bytes());
         self.audit_login("", name, "NOUSER");
     }
 
     /// Switches to `user`. With `is_authenticated`, the client needs no further AUTH.
-    pub(crate) fn act_as(&mut self, user: Account, is_authenticated: bool) {
+    pub(crate) fn act_as(&mut self, user: AclUser, is_authenticated: bool) {
         self.is_limited = !user.rights().is_unlimited() || !self.knows_users;
         self.is_limited |= self.profile.is_at_sentinel_port;
         let profile = &mut self.profile;
@@ -425,19 +425,19 @@ impl ConnState {
     }
 
     /// The change that removes all subscriptions and the key tracking of this client from the node.
-    pub fn last_listening(&self) -> Listening {
+    pub fn unsubscribe_all_change(&self) -> SubscriptionChange {
         let ends_tracking = self.caching.tracking.is_some() || self.ending_tracking.is_some();
-        Listening {
+        SubscriptionChange {
             begins: false,
             topics: self.topics.all(),
             ends_tracking,
-            ..Listening::default()
+            ..SubscriptionChange::default()
         }
     }
 
     /// Ends all subscriptions and the tracking of keys.
-    pub(crate) fn end_listening(&mut self) -> Listening {
-        let listening = self.last_listening();
+    pub(crate) fn unsubscribe_all(&mut self) -> SubscriptionChange {
+        let listening = self.unsubscribe_all_change();
         self.topics = Topics::default();
         self.note_topics();
         if listening.ends_tracking {
@@ -471,7 +471,7 @@ impl ConnState {
     ///
     /// In RESP2 and in the line protocol it would take them for replies, unless it has subscribed
     /// to `__redis__:invalidate`.
-    pub fn hears_of_changes(&self) -> bool {
+    pub fn can_receive_invalidations(&self) -> bool {
         self.profile.protocol == Protocol::Resp3
             || self.topics.of(TopicKind::Channel).contains(CHANNEL.as_bytes())
     }
@@ -512,7 +512,7 @@ impl ConnState {
     }
 
     /// Records in ACL LOG that `user` was refused `object`.
-    pub(crate) fn note_refusal(&self, reason: Reason, object: &[u8], user: &[u8]) {
+    pub(crate) fn log_denial(&self, reason: DenialReason, object: &[u8], user: &[u8]) {
         let context = self.context();
         let client = format!("id={} name={}", self.id, self.profile.name);
         // Unauthenticated clients choose these texts, so they are cut.
@@ -539,27 +539,27 @@ impl ConnState {
 
     /// The limits on a RESP request. The caller passes `precedes_payload`, which needs the command
     /// table.
-    pub fn bounds(&self, precedes_payload: fn(Args<'_>) -> bool) -> Bounds {
+    pub fn bounds(&self, precedes_payload: fn(Args<'_>) -> bool) -> RequestLimits {
         let limits = &self.server_info.limits;
-        let bounds = Bounds {
+        let bounds = RequestLimits {
             arguments_max: limits.arguments_max,
             value_bytes_max: limits.value_bytes_max,
             precedes_payload,
             request_bytes_max: limits.request_bytes_max,
             complaint: "invalid",
-            forgives: true,
+            survives_long_words: true,
         };
         if self.profile.is_authenticated {
             return bounds;
         }
         // As in Redis, an unauthenticated client may announce only short requests. Otherwise anyone
         // could take the node's memory without a password.
-        Bounds {
+        RequestLimits {
             arguments_max: bounds.arguments_max.min(limits.unauthenticated_arguments_max),
             value_bytes_max: bounds.value_bytes_max.min(limits.unauthenticated_value_bytes_max),
             precedes_payload: |_| false,
             complaint: "unauthenticated",
-            forgives: false,
+            survives_long_words: false,
             ..bounds
         }
     }
@@ -600,7 +600,7 @@ impl ConnState {
 
     /// The answered commands that are not yet in the node's statistics.
     #[inline]
-    pub fn answered(&self) -> &Answered {
+    pub fn answered(&self) -> &CommandStats {
         &self.calls.answered
     }
 

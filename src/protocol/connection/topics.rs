@@ -3,7 +3,7 @@
 //!
 //! The replies to SUBSCRIBE and UNSUBSCRIBE count the client's subscriptions, so the connection
 //! keeps its own set. The node keeps the reverse index, from each topic to its subscribers, and
-//! learns of each change through a [`Listening`].
+//! learns of each change through a [`SubscriptionChange`].
 
 use std::collections::BTreeSet;
 
@@ -19,7 +19,7 @@ pub struct Topics {
 
 /// A change of a client's subscriptions.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Listening {
+pub struct SubscriptionChange {
     /// True for SUBSCRIBE, false for UNSUBSCRIBE.
     pub begins: bool,
     /// The topics that have changed. A repeated SUBSCRIBE or UNSUBSCRIBE adds none.

@@ -21,14 +21,14 @@ pub struct Tracking {
     /// that it reads.
     pub prefixes: Option<BTreeSet<Value>>,
     /// The reads whose keys are tracked.
-    pub choice: Choice,
+    pub choice: TrackingMode,
     /// NOLOOP: no messages about the client's own changes.
     pub no_loop: bool,
 }
 
 /// The reads whose keys a client tracks.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Choice {
+pub enum TrackingMode {
     /// All reads.
     #[default]
     All,
@@ -50,19 +50,19 @@ impl Tracking {
 
     /// The reply to CLIENT TRACKINGINFO.
     ///
-    /// `is_called` means that CLIENT CACHING applies to the next command. `is_broken` means that
-    /// the REDIRECT client has disconnected.
-    pub fn describe(tracking: Option<&Tracking>, is_called: bool, is_broken: bool) -> Reply {
-        let choice = tracking.map_or(Choice::All, |tracking| tracking.choice);
+    /// `has_caching_call` means that CLIENT CACHING applies to the next command. `is_broken` means
+    /// that the REDIRECT client has disconnected.
+    pub fn describe(tracking: Option<&Tracking>, has_caching_call: bool, is_broken: bool) -> Reply {
+        let choice = tracking.map_or(TrackingMode::All, |tracking| tracking.choice);
         let prefixes = tracking.and_then(|tracking| tracking.prefixes.as_ref());
         let flags = [
             (tracking.is_none(), "off"),
             (tracking.is_some(), "on"),
             (prefixes.is_some(), "bcast"),
-            (choice == Choice::OptIn, "optin"),
-            (choice == Choice::OptIn && is_called, "caching-yes"),
-            (choice == Choice::OptOut, "optout"),
-            (choice == Choice::OptOut && is_called, "caching-no"),
+            (choice == TrackingMode::OptIn, "optin"),
+            (choice == TrackingMode::OptIn && has_caching_call, "caching-yes"),
+            (choice == TrackingMode::OptOut, "optout"),
+            (choice == TrackingMode::OptOut && has_caching_call, "caching-no"),
             (tracking.is_some_and(|tracking| tracking.no_loop), "noloop"),
             (is_broken, "broken_redirect"),
         ];
@@ -87,7 +87,7 @@ pub struct TrackingState {
     /// The tracking options of the client.
     pub tracking: Option<Tracking>,
     /// True if CLIENT CACHING applies to the next command.
-    pub is_called: bool,
+    pub has_caching_call: bool,
     /// The keys of the commands that have not joined a run yet.
     pub keys: RunKeys,
     /// The memory of `keys`. There may be millions of keys, so it is summed as they are added.
@@ -130,9 +130,9 @@ impl TrackingState {
     /// True if the client may cache what its next command reads.
     pub fn tracks_reads(&self) -> bool {
         self.tracking.as_ref().is_some_and(|tracking| match tracking.choice {
-            Choice::All => tracking.prefixes.is_none(),
-            Choice::OptIn => self.is_called,
-            Choice::OptOut => !self.is_called,
+            TrackingMode::All => tracking.prefixes.is_none(),
+            TrackingMode::OptIn => self.has_caching_call,
+            TrackingMode::OptOut => !self.has_caching_call,
         })
     }
 

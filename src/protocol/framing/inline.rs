@@ -8,7 +8,7 @@ use crate::framing::quotes::{OriginalLine, is_quote, unquote_at};
 
 /// Reads one inline command from the front of the unread bytes.
 #[derive(Debug, Default)]
-pub struct Inline {
+pub struct InlineParser {
     /// The number of bytes that were searched for the line feed.
     scanned: usize,
     /// The line's length or its error, cached because the line is unquoted in place and must not be
@@ -17,7 +17,7 @@ pub struct Inline {
     original: OriginalLine,
 }
 
-impl Inline {
+impl InlineParser {
     /// Parses the line at the front of `unread`, and puts its words into `spans`.
     ///
     /// Returns the length of the line with its line end, or `None` if it is incomplete. Without new
@@ -102,7 +102,7 @@ mod tests {
     /// The words of `line`, or the error. Polls twice, as a connection does while earlier commands
     /// are unanswered.
     fn words(line: &str) -> Result<Vec<String>, &'static str> {
-        let (mut inline, mut spans) = (Inline::default(), Vec::new());
+        let (mut inline, mut spans) = (InlineParser::default(), Vec::new());
         let mut bytes = format!("{line}\r\nnext").into_bytes();
         for _ in 0..2 {
             assert_eq!(inline.poll(&mut bytes, &mut spans, 100)?, Some(line.len() + 2));
@@ -128,7 +128,7 @@ mod tests {
     #[test]
     fn a_consumed_line_is_as_it_came() {
         for line in [r#"auth me "my pass""#, r#"set k "v\nflushall""#, "set k 'v'", "get k"] {
-            let (mut inline, mut spans) = (Inline::default(), Vec::new());
+            let (mut inline, mut spans) = (InlineParser::default(), Vec::new());
             let mut bytes = format!("{line}\r\nnext").into_bytes();
             inline.poll(&mut bytes, &mut spans, 100).unwrap();
             inline.reset(&mut bytes);
@@ -141,7 +141,7 @@ mod tests {
         for line in [r#"set "k"#, r#"set "k"v"#, "set 'k", r#"set "k\""#] {
             assert_eq!(words(line), Err("unbalanced quotes in request"), "{line}");
         }
-        let (mut inline, mut spans) = (Inline::default(), Vec::new());
+        let (mut inline, mut spans) = (InlineParser::default(), Vec::new());
         assert_eq!(inline.poll(&mut [b'x'; 99], &mut spans, 100), Ok(None));
         let found = inline.poll(&mut [b'x'; 100], &mut spans, 100);
         assert_eq!(found, Err("too big inline request"));

@@ -67,7 +67,7 @@ use crate::framing::scalars::{put_escaped, put_quoted};
 
 /// Reads one line at a time from the front of the unread bytes.
 #[derive(Debug, Default)]
-pub struct Lines {
+pub struct LineParser {
     /// The number of bytes that were searched for the line feed.
     scanned: usize,
     /// The result for the current line, cached because the line is unquoted in place and must not
@@ -103,7 +103,7 @@ pub enum LineTail {
     Command(usize),
 }
 
-impl Lines {
+impl LineParser {
     /// Parses the line at the front of `unread`, and puts its words into `spans`.
     ///
     /// Returns the length of the line with its line end, or `None` if it is incomplete. An empty
@@ -148,7 +148,7 @@ impl Lines {
     /// Prepares for the next line. Call it before the line at the front of `unread` is consumed.
     pub fn reset(&mut self, unread: &mut [u8]) {
         self.original.restore(unread);
-        *self = Lines { has_first: true, ..Lines::default() };
+        *self = LineParser { has_first: true, ..LineParser::default() };
     }
 }
 

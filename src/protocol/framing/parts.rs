@@ -1,10 +1,10 @@
 //! Writes a long reply in parts, as the client reads it.
 //!
 //! MGET can name one value a million times, and KEYS can list every key. Encoded at once, such a
-//! reply would need far more memory than the rest of its connection. So [`Parts`] keeps a stack of
-//! unfinished lists and strings, whose items share the store's values, and encodes only while the
-//! output has space. The line protocol also needs parts for one long string, because escaping
-//! copies it. The bytes on the wire are the same as without parts.
+//! reply would need far more memory than the rest of its connection. So [`PartialReply`] keeps a
+//! stack of unfinished lists and strings, whose items share the store's values, and encodes only
+//! while the output has space. The line protocol also needs parts for one long string, because
+//! escaping copies it. The bytes on the wire are the same as without parts.
 //!
 //! Three kinds of reply need more than encoding:
 //!
@@ -43,7 +43,7 @@ const COLD_PAGES_BYTES: usize = 1 << 20;
 
 /// The unwritten rest of the current reply. Empty between replies.
 #[derive(Debug, Default)]
-pub struct Parts {
+pub struct PartialReply {
     /// The lists and texts that are partly written, the innermost last.
     open: Vec<ReplyPart>,
     protocol: Protocol,
@@ -144,7 +144,7 @@ impl StreamedWriter {
 pub struct ColdReply {
     /// The reply, until its first window is written. An item of a list has no shape.
     unwritten: Option<(Option<ReplyShape>, Reply)>,
-    parts: Parts,
+    parts: PartialReply,
     window: Output,
 }
 
@@ -225,10 +225,10 @@ impl ColdReply {
     }
 }
 
-impl Parts {
+impl PartialReply {
     /// A writer for a thread that must not wait for the disk.
-    pub fn avoiding_disk() -> Parts {
-        Parts { avoids_disk: true, ..Parts::default() }
+    pub fn avoiding_disk() -> PartialReply {
+        PartialReply { avoids_disk: true, ..PartialReply::default() }
     }
 
     /// True if the next bytes come from another node, or from a reader thread.
@@ -241,7 +241,7 @@ impl Parts {
         matches!(self.open.last(), Some(ReplyPart::Cold(Some(reply))) if reply.is_long())
     }
 
-    /// Takes the cold reply whose bytes come next, until [`Parts::return_cold`].
+    /// Takes the cold reply whose bytes come next, until [`PartialReply::return_cold`].
     pub fn take_cold(&mut self) -> Option<Box<ColdReply>> {
         if let Some(ReplyPart::Cold(reply)) = self.open.last_mut() { reply.take() } else { None }
     }
@@ -266,8 +266,11 @@ impl Parts {
 
     #[cold]
     fn open_cold(&mut self, shape: Option<ReplyShape>, reply: Reply) {
-        let parts =
-            Parts { protocol: self.protocol, on_damage: OnDamage::Stops, ..Parts::default() };
+        let parts = PartialReply {
+            protocol: self.protocol,
+            on_damage: OnDamage::Stops,
+            ..PartialReply::default()
+        };
         let cold = ColdReply { unwritten: Some((shape, reply)), parts, window: Output::default() };
         self.open.push(ReplyPart::Cold(Some(Box::new(cold))));
     }
@@ -539,7 +542,7 @@ impl Parts {
         self.open.insert(0, ReplyPart::Reserved(reserved));
     }
 
-    /// Takes back the memory that [`Parts::hold`] was given.
+    /// Takes back the memory that [`PartialReply::hold`] was given.
     pub fn take_reserved(&mut self) -> Reserved {
         let Some(ReplyPart::Reserved(held)) = self.open.first_mut() else {
             return Reserved::default();
@@ -647,7 +650,7 @@ mod tests {
     /// The bytes of `reply`, read in pieces while at most `bytes_max` may wait, and the length of
     /// the largest output.
     fn written(protocol: Protocol, reply: Reply, bytes_max: usize) -> (Vec<u8>, usize) {
-        let (mut parts, mut out) = (Parts::default(), Output::default());
+        let (mut parts, mut out) = (PartialReply::default(), Output::default());
         let (mut bytes, mut capacity_max) = (Vec::new(), 0);
         parts.begin(&mut out, protocol, (ReplyShape::Plain, reply), bytes_max);
         loop {

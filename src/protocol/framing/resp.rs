@@ -13,7 +13,8 @@
 //!
 //! In Redis, a word beyond the limits ends the connection. A client that is still sending would
 //! then see a broken pipe instead of the reason. Here the rest of the request is read and dropped
-//! ([`Rest`]), and the client gets an error. That works because the word's length is known.
+//! ([`DiscardedRequest`]), and the client gets an error. That works because the word's length is
+//! known.
 
 use nodesync_base::types::{Rejected, Unserved, VALUE_LEN_MAX, parse_integer};
 use nodesync_commands::table::{Args, Reply, Span};
@@ -36,7 +37,7 @@ const DROPPED_BYTES_MAX: usize = 1 << 30;
 
 /// The limits on the lengths that a request announces.
 #[derive(Clone, Copy, Debug)]
-pub struct Bounds {
+pub struct RequestLimits {
     /// Most words, the name counted.
     pub arguments_max: usize,
     /// Most bytes of a word.
@@ -50,7 +51,7 @@ pub struct Bounds {
     /// `invalid`, as in Redis.
     pub complaint: &'static str,
     /// True if the connection stays open after a word that is too long.
-    pub forgives: bool,
+    pub survives_long_words: bool,
 }
 
 /// An invalid request.
@@ -103,7 +104,7 @@ impl Parser {
         &mut self,
         unread: &[u8],
         spans: &mut Vec<Span>,
-        bounds: &Bounds,
+        bounds: &RequestLimits,
     ) -> Result<Option<usize>, BadRequest> {
         let parsed = match self.parse(unread, spans, bounds) {
             // Look for RESTORE only after a word was too long, so that other requests pay nothing.
@@ -117,7 +118,7 @@ impl Parser {
             match bad {
                 // The first word is the command's name. If even the name is too long, there is no
                 // command to refuse.
-                BadRequest::TooLong(word) if !bounds.forgives || spans.is_empty() => {
+                BadRequest::TooLong(word) if !bounds.survives_long_words || spans.is_empty() => {
                     BadRequest::Broken(bounds.complain(word))
                 }
                 bad => bad,
@@ -131,9 +132,9 @@ impl Parser {
         &mut self,
         unread: &[u8],
         spans: &mut Vec<Span>,
-        bounds: &Bounds,
+        bounds: &RequestLimits,
     ) -> Result<Option<usize>, BadRequest> {
-        self.parse(unread, spans, &Bounds { value_bytes_max: VALUE_LEN_MAX, ..*bounds })
+        self.parse(unread, spans, &RequestLimits { value_bytes_max: VALUE_LEN_MAX, ..*bounds })
     }
 
     #[inline(always)] // as for a single caller: the second one is cold
@@ -141,7 +142,7 @@ impl Parser {
         &mut self,
         unread: &[u8],
         spans: &mut Vec<Span>,
-        bounds: &Bounds,
+        bounds: &RequestLimits,
     ) -> Result<Option<usize>, BadRequest> {
         let mut missing = match self.missing {
             Some(missing) => missing,
@@ -193,13 +194,13 @@ impl Parser {
     }
 
     /// Prepares to drop an incomplete request. Returns the length of its complete words, and its
-    /// [`Rest`].
-    pub fn rest(&self) -> Option<(usize, Rest)> {
-        Some((self.at, Rest { missing: 0, behind: self.missing?, dropped: 0 }))
+    /// [`DiscardedRequest`].
+    pub fn rest(&self) -> Option<(usize, DiscardedRequest)> {
+        Some((self.at, DiscardedRequest { missing: 0, behind: self.missing?, dropped: 0 }))
     }
 
     /// Reads the `*` line and returns the number of words.
-    fn begin(&mut self, unread: &[u8], bounds: &Bounds) -> Result<Option<usize>, String> {
+    fn begin(&mut self, unread: &[u8], bounds: &RequestLimits) -> Result<Option<usize>, String> {
         let count = match unread {
             [] => return Ok(None),
             // redis-cli --pipe sends line breaks between requests: each is an empty request.
@@ -229,7 +230,7 @@ impl Parser {
     }
 }
 
-impl Bounds {
+impl RequestLimits {
     /// The text of the protocol error for a word that is too long.
     fn complain(&self, word: TooLong) -> String {
         match word.len > self.value_bytes_max {
@@ -241,7 +242,7 @@ impl Bounds {
 
 /// The rest of a refused request, to be read and dropped.
 #[derive(Debug)]
-pub struct Rest {
+pub struct DiscardedRequest {
     /// The missing bytes of the current word, including its CRLF.
     missing: usize,
     /// The number of words after the current word.
@@ -249,10 +250,10 @@ pub struct Rest {
     dropped: usize,
 }
 
-impl Rest {
+impl DiscardedRequest {
     /// The rest of a request, beginning with the word that is too long.
-    pub fn new(TooLong { len, behind, .. }: TooLong) -> Rest {
-        Rest { missing: len + 2, behind, dropped: 0 }
+    pub fn new(TooLong { len, behind, .. }: TooLong) -> DiscardedRequest {
+        DiscardedRequest { missing: len + 2, behind, dropped: 0 }
     }
 
     /// True once the whole rest is dropped.
@@ -265,13 +266,13 @@ impl Rest {
     /// # Errors
     /// The text of a protocol error.
     pub fn poll(&mut self, unread: &[u8]) -> Result<usize, String> {
-        let bounds = Bounds {
+        let bounds = RequestLimits {
             arguments_max: 0,
             value_bytes_max: VALUE_LEN_MAX,
             precedes_payload: |_| false,
             request_bytes_max: usize::MAX,
             complaint: "invalid",
-            forgives: false,
+            survives_long_words: false,
         };
         let mut at = 0;
         loop {
@@ -293,7 +294,7 @@ impl Rest {
 
 /// The word whose `$` line is at `at`, if it is complete, valid and within the bounds.
 #[inline]
-fn whole_word(unread: &[u8], at: usize, bounds: &Bounds) -> Option<Span> {
+fn whole_word(unread: &[u8], at: usize, bounds: &RequestLimits) -> Option<Span> {
     let [b'$', line @ ..] = unread.get(at..)? else { return None };
     let LengthLine::Is(len, line_len) = length_line(line) else { return None };
     let len = usize::try_from(len).ok().filter(|len| *len <= bounds.value_bytes_max)?;
@@ -313,7 +314,7 @@ fn whole_word(unread: &[u8], at: usize, bounds: &Bounds) -> Option<Span> {
 fn awaited_len(
     unread: &[u8],
     at: usize,
-    bounds: &Bounds,
+    bounds: &RequestLimits,
     behind: usize,
 ) -> Result<usize, BadRequest> {
     let Some((len, line_len)) = bulk_line(&unread[at..], bounds)? else { return Ok(0) };
@@ -329,7 +330,7 @@ fn awaited_len(
 
 /// Reads a `$` line. Returns the lengths of the word and of the line. A word beyond
 /// [`VALUE_LEN_MAX`], which no node may store, is an error.
-fn bulk_line(rest: &[u8], bounds: &Bounds) -> Result<Option<(usize, usize)>, String> {
+fn bulk_line(rest: &[u8], bounds: &RequestLimits) -> Result<Option<(usize, usize)>, String> {
     let line = match rest {
         [] => return Ok(None),
         [b'$', line @ ..] => line,

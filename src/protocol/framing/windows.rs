@@ -11,7 +11,7 @@ use nodesync_commands::table::{Reply, ReplyShape};
 
 use crate::framing::Protocol;
 use crate::framing::output::Output;
-use crate::framing::parts::Parts;
+use crate::framing::parts::PartialReply;
 
 /// The approximate length of a writer's own buffer.
 const BUFFER_BYTES: usize = 16 << 10;
@@ -29,7 +29,7 @@ pub struct WindowWriter {
     shape: ReplyShape,
     /// While a string's length is measured for its header: the encoder, and the bytes so far.
     measuring: Option<(Encoder, usize)>,
-    parts: Parts,
+    parts: PartialReply,
     output: Output,
 }
 

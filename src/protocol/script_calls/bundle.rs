@@ -11,7 +11,7 @@ use nodesync_base::types::{Failure, Outcome, Rejected, Unknown, Unserved};
 use nodesync_commands::Command;
 use nodesync_commands::table::Reply;
 
-use crate::command::Step;
+use crate::command::JobStep;
 use crate::script_calls::job::{Job, JobEnd};
 
 impl Job {
@@ -23,7 +23,7 @@ impl Job {
 
     /// The first travelling step that carries the message of a PUBLISH.
     pub fn first_message(&self) -> Option<usize> {
-        self.forwarded_steps().iter().position(Step::has_messages)
+        self.forwarded_steps().iter().position(JobStep::has_messages)
     }
 
     /// Keeps the job's PUBLISH commands from travelling with a script.
@@ -32,7 +32,7 @@ impl Job {
             // The connection itself sends each message whose step has a null reply.
             Some(_) if self.is_transaction => {
                 for step in self.steps.iter_mut().filter(|step| step.has_messages()) {
-                    *step = Step::Failed(Reply::Null);
+                    *step = JobStep::Failed(Reply::Null);
                 }
             }
             Some(first) => self.bundle_len = first.max(1),
@@ -57,7 +57,7 @@ impl Job {
     /// True if the first step is a plain command outside any bundle. Such a command goes as an
     /// ordinary request, which cannot conflict, and whose reply may have any length.
     pub fn begins_with_lone_command(&self) -> bool {
-        matches!(self.forwarded_steps(), [Step::Logged(_)])
+        matches!(self.forwarded_steps(), [JobStep::Logged(_)])
     }
 
     /// Completes `end`, which has a reply for each finished step. The replies of plain commands
@@ -68,13 +68,13 @@ impl Job {
         let failed = |why| Outcome::Failed(Failure::Unserved(why));
         for (step, reply) in self.steps.iter().zip(std::mem::take(replies)) {
             match (step, reply) {
-                (Step::Logged(_), Reply::Unserved(why)) => outcomes.push(failed(why)),
-                (Step::Logged(_), Reply::Bulk(encoded))
+                (JobStep::Logged(_), Reply::Unserved(why)) => outcomes.push(failed(why)),
+                (JobStep::Logged(_), Reply::Bulk(encoded))
                     if let Ok(outcome) = Outcome::from_bytes(&encoded) =>
                 {
                     outcomes.push(outcome);
                 }
-                (Step::Logged(_), _) => outcomes.push(failed(Unknown::ResultLost.into())),
+                (JobStep::Logged(_), _) => outcomes.push(failed(Unknown::ResultLost.into())),
                 (_, reply) => replies.push(reply),
             }
         }
@@ -95,17 +95,17 @@ impl Job {
         // refuses at once, and the next script may need no space.
         if !why.is_lack_of_space() {
             let scripts =
-                self.steps[failed..].iter().take_while(|step| !matches!(step, Step::Logged(_)));
+                self.steps[failed..].iter().take_while(|step| !matches!(step, JobStep::Logged(_)));
             replies.resize(failed + scripts.count(), Reply::Unserved(not_done));
         }
         self.done_elsewhere(replies)
     }
 }
 
-impl Step {
+impl JobStep {
     /// Visits the stored names of the keys that the step names. `name` is a buffer.
     pub fn for_each_named_key(&self, name: &mut Vec<u8>, visit: &mut dyn FnMut(&[u8])) {
-        let Step::Logged(encoded) = self else { return self.for_each_declared_key(name, visit) };
+        let JobStep::Logged(encoded) = self else { return self.for_each_declared_key(name, visit) };
         for command in Command::decode_all(encoded).flatten() {
             command.for_each_key(&mut |key| visit(key));
         }
@@ -114,8 +114,8 @@ impl Step {
     /// True if the step carries the message of a PUBLISH.
     pub fn has_messages(&self) -> bool {
         match self {
-            Step::Logged(encoded) => Command::any_has_messages(encoded),
-            Step::Store(queued) => Command::any_has_messages(&queued.encoded),
+            JobStep::Logged(encoded) => Command::any_has_messages(encoded),
+            JobStep::Store(queued) => Command::any_has_messages(&queued.encoded),
             _ => false,
         }
     }

@@ -10,13 +10,13 @@ use nodesync_commands::Command;
 use nodesync_commands::table::{Args, Reply, Span};
 use nodesync_lua::{CallWords, Stopped};
 
-use crate::admission::{Call, Refused, admit, admit_as, check_level, find_enabled, read};
+use crate::admission::{AdmissionError, Call, admit, admit_as, check_level, find_enabled, read};
 use crate::command::{
-    self, CommandSpec, CommandSpecExt, Handler, NodeRequest, Response, TABLE, shown,
+    self, CommandSpec, CommandSpecExt, Handler, HandlerResponse, NodeRequest, TABLE, shown,
 };
 use crate::connection::calls::MonitorLine;
 use crate::connection::node_state::NodeState;
-use crate::connection::state::{Account, ConnState};
+use crate::connection::state::{AclUser, ConnState};
 use crate::framing::Protocol;
 use crate::server::audit::{AuditEvent, AuditLog, AuditedClient};
 use crate::server::info::{Limits, ServerInfo};
@@ -32,7 +32,7 @@ const JOB_STRIDE: u64 = 0x9e37_79b9_7f4a_7c15;
 const COPY_STRIDE: u64 = 0x6a09_e667_f3bc_c909;
 
 /// Executes a script's commands on the store and on the node.
-pub trait Target {
+pub trait CallTarget {
     /// Performs a command on keys.
     fn execute(&mut self, command: Command<'_>) -> Result<Outcome, Stopped>;
 
@@ -57,7 +57,7 @@ pub struct Permits {
 pub struct Caller {
     id: u64,
     server_info: Arc<ServerInfo>,
-    user: Account,
+    user: AclUser,
     knows_users: bool,
     /// The feature level of the cluster.
     pub level: Level,
@@ -152,7 +152,7 @@ impl Caller {
         (level, clock, growth_refusal): (Level, UnixTime, Option<Rejected>),
     ) -> Option<Caller> {
         let users = Some(&server_info.access.users).filter(|users| users.are_known())?;
-        let (user, knows_users) = (Account::new(&name, users.get().get(&name)?), true);
+        let (user, knows_users) = (AclUser::new(&name, users.get().get(&name)?), true);
         // No address comes from a node without an audit log, nor below feature level 9.
         let audited = server_info.access.audited(String::new);
         Some(Caller {
@@ -238,7 +238,7 @@ impl ScriptConn {
         &mut self,
         words: &CallWords,
         permits: Permits,
-        target: &mut dyn Target,
+        target: &mut dyn CallTarget,
     ) -> Result<Reply, Stopped> {
         self.take(words);
         let (args, conn) = (Args::new(&words.bytes, &self.spans), &mut self.conn);
@@ -275,12 +275,12 @@ impl ScriptConn {
                 self.has_run_session_command = true;
                 run(args, conn)
             }
-            Handler::Catalog(describe) => describe(args, TABLE).map(Response::plain),
+            Handler::Catalog(describe) => describe(args, TABLE).map(HandlerResponse::plain),
             _ => Err(Reply::error(NOT_ALLOWED)),
         };
         Ok(match response {
-            Ok(Response::Now(reply, _)) | Err(reply) => reply,
-            Ok(Response::Ask(question, _)) => {
+            Ok(HandlerResponse::Now(reply, _)) | Err(reply) => reply,
+            Ok(HandlerResponse::Submit(question, _)) => {
                 target.answer(&question)?.unwrap_or(Reply::error(NOT_ALLOWED))
             }
         })
@@ -365,10 +365,10 @@ fn admit_to_script(
     // `admit` finds the error for a subcommand that does not exist.
     match if spec.family.is_empty() { admit_as(conn, spec, args) } else { admit(conn, args) } {
         Ok(Call { spec, .. }) => Ok(spec),
-        Err(Refused::Denied(spec, denied)) => {
+        Err(AdmissionError::Denied(spec, denied)) => {
             command::audit_denial(conn, spec, denied);
             let user = conn.profile.user.name();
-            conn.note_refusal(denied.reason, denied.object, user.as_bytes());
+            conn.log_denial(denied.reason, denied.object, user.as_bytes());
             Err(Reply::error(format!("ERR ACL failure in script: {}", denied.text(user, false))))
         }
         Err(refused) => Err(refused.reply(conn, false)),
@@ -386,7 +386,7 @@ mod tests {
         let info = Arc::new(ServerInfo::new(NodeId(1), "1"));
         let state = (Level::NEWEST, UnixTime(1), None);
         let mut first = Caller::of_identity(("default".into(), (1, 0)), info, state).unwrap();
-        for (user, is_limited) in [(first.user.clone(), false), (Account::default(), true)] {
+        for (user, is_limited) in [(first.user.clone(), false), (AclUser::default(), true)] {
             let second = Caller { id: 2, user, ..first.clone() };
             let spare = first.connect(Database(1), None);
             let reused = second.clone().connect(Database::ZERO, Some(spare));

@@ -19,7 +19,7 @@ use nodesync_base::types::{
 use nodesync_commands::Command;
 use nodesync_commands::table::{Args, Reply, ReplyShape, Span};
 
-use crate::command::{Guard, LibraryStep, Queued, ScriptCall, Step};
+use crate::command::{Guard, JobStep, LibraryStep, QueuedCommand, ScriptCall};
 use crate::script_calls::caller::Caller;
 use crate::script_calls::job::{Job, JobEnd, JobHandle, JobOrigin, ReadConsistency};
 use crate::server::info::ServerInfo;
@@ -111,7 +111,7 @@ byte_form!(enum ForwardedStep {
 
 impl Job {
     /// The steps that travel to the other group.
-    pub fn forwarded_steps(&self) -> &[Step] {
+    pub fn forwarded_steps(&self) -> &[JobStep] {
         &self.steps[..if self.is_transaction {
             self.steps.len()
         } else {
@@ -137,10 +137,10 @@ impl Job {
 
     /// The approximate size of the travelling steps.
     pub fn forwarded_bytes(&self) -> usize {
-        let bytes = |step: &Step| match step {
-            Step::Run(call) => call.words().map(<[u8]>::len).sum(),
-            Step::Store(queued) => queued.encoded.len(),
-            Step::Logged(encoded) => encoded.len(),
+        let bytes = |step: &JobStep| match step {
+            JobStep::Run(call) => call.words().map(<[u8]>::len).sum(),
+            JobStep::Store(queued) => queued.encoded.len(),
+            JobStep::Logged(encoded) => encoded.len(),
             _ => 0,
         };
         self.forwarded_steps().iter().map(bytes).sum()
@@ -149,27 +149,27 @@ impl Job {
     /// True if a travelling step can write.
     pub fn forwarded_may_write(&self) -> bool {
         self.forwarded_steps().iter().any(|step| match step {
-            Step::Logged(encoded) => Command::any_changes_data(encoded),
+            JobStep::Logged(encoded) => Command::any_changes_data(encoded),
             step => !step.is_read_only(),
         })
     }
 
     /// True if a travelling step can change the libraries, which only the metadata group may.
     pub fn forwarded_changes_libraries(&self) -> bool {
-        self.forwarded_steps().iter().any(Step::changes_libraries)
+        self.forwarded_steps().iter().any(JobStep::changes_libraries)
     }
 
     /// The feature level that the travelling steps need. The commands of a script are checked where
     /// the script runs.
     pub fn forwarded_level(&self) -> Level {
-        self.forwarded_steps().iter().map(Step::level).max().unwrap_or_default()
+        self.forwarded_steps().iter().map(JobStep::level).max().unwrap_or_default()
     }
 
     /// Rewrites the job's plain commands in the forms of an older group's feature level.
     pub fn downgrade(&mut self, level: Level) {
         self.caller.omits_address = !level.rules().has_audit_addresses;
         for step in &mut self.steps {
-            if let Step::Store(queued) = step
+            if let JobStep::Store(queued) = step
                 && queued.command().level() > level
             {
                 queued.encoded = {
@@ -192,7 +192,7 @@ impl Job {
         let steps = &self.steps[self.unit_at(at)];
         let job = self.encode(steps, true, &|_| None);
         let shapes = steps.iter().enumerate().filter_map(|(at, step)| match step {
-            Step::Store(queued) => Some((at, queued.shape)),
+            JobStep::Store(queued) => Some((at, queued.shape)),
             _ => None,
         });
         let shapes = ReplyShapes(shapes.collect());
@@ -202,19 +202,19 @@ impl Job {
 
     fn encode(
         &self,
-        steps: &[Step],
+        steps: &[JobStep],
         stays: bool,
         text_of: &dyn Fn(&[u8]) -> Option<Value>,
     ) -> Bytes {
-        let step = |step: &Step| match step {
-            Step::Run(call) if call.is_function => ForwardedStep::Function {
+        let step = |step: &JobStep| match step {
+            JobStep::Run(call) if call.is_function => ForwardedStep::Function {
                 words: EncodedWords::of(call, call.script()),
                 keys: call.keys().count() as u32,
                 database: call.database.0,
                 is_read_only: call.is_read_only,
             },
-            Step::Library(step) => ForwardedStep::Library(step.clone()),
-            Step::Run(call) => {
+            JobStep::Library(step) => ForwardedStep::Library(step.clone()),
+            JobStep::Run(call) => {
                 let is_needed = call.is_by_sha && !stays;
                 let text =
                     is_needed.then(|| text_of(&call.script().to_ascii_lowercase())).flatten();
@@ -227,15 +227,15 @@ impl Job {
                     is_read_only: call.is_read_only,
                 }
             }
-            Step::Load(text) => ForwardedStep::Load(text.clone()),
-            Step::Exists(names) => ForwardedStep::Exists(names.clone()),
-            Step::Guard(guard) => ForwardedStep::Guard(guard.clone()),
-            Step::Show(name) => ForwardedStep::Show(name.clone()),
-            Step::Flush => ForwardedStep::Flush,
-            Step::Protect(prefixes) => ForwardedStep::Protect(prefixes.clone()),
-            Step::Store(queued) => ForwardedStep::Store(queued.encoded.clone()),
-            Step::Failed(reply) => ForwardedStep::Failed(reply.clone()),
-            Step::Logged(encoded) => ForwardedStep::Store(encoded.clone()),
+            JobStep::Load(text) => ForwardedStep::Load(text.clone()),
+            JobStep::Exists(names) => ForwardedStep::Exists(names.clone()),
+            JobStep::Guard(guard) => ForwardedStep::Guard(guard.clone()),
+            JobStep::Show(name) => ForwardedStep::Show(name.clone()),
+            JobStep::Flush => ForwardedStep::Flush,
+            JobStep::Protect(prefixes) => ForwardedStep::Protect(prefixes.clone()),
+            JobStep::Store(queued) => ForwardedStep::Store(queued.encoded.clone()),
+            JobStep::Failed(reply) => ForwardedStep::Failed(reply.clone()),
+            JobStep::Logged(encoded) => ForwardedStep::Store(encoded.clone()),
         };
         let travelling = steps.iter().map(step);
         let mut steps = Vec::with_capacity(travelling.len() + 1);
@@ -290,27 +290,27 @@ impl Job {
                 let args = Args::new(&request, &spans);
                 let mut call = ScriptCall::new(args, keys as usize, is_by_sha, is_read_only);
                 call.database = Database(database);
-                Some(Step::Run(call))
+                Some(JobStep::Run(call))
             }
             ForwardedStep::Function { words, keys, database, is_read_only } => {
                 let (request, spans) = words.join().filter(|(_, spans)| spans.len() > 2)?;
                 let args = Args::new(&request, &spans);
                 let mut call = ScriptCall::of_function(args, keys as usize, is_read_only);
                 call.database = Database(database);
-                Some(Step::Run(call))
+                Some(JobStep::Run(call))
             }
-            ForwardedStep::Library(step) => Some(Step::Library(step)),
-            ForwardedStep::Load(text) => Some(Step::Load(text)),
-            ForwardedStep::Exists(names) => Some(Step::Exists(names)),
-            ForwardedStep::Guard(guard) => Some(Step::Guard(guard)),
-            ForwardedStep::Show(name) => Some(Step::Show(name)),
-            ForwardedStep::Flush => Some(Step::Flush),
-            ForwardedStep::Protect(prefixes) => Some(Step::Protect(prefixes)),
+            ForwardedStep::Library(step) => Some(JobStep::Library(step)),
+            ForwardedStep::Load(text) => Some(JobStep::Load(text)),
+            ForwardedStep::Exists(names) => Some(JobStep::Exists(names)),
+            ForwardedStep::Guard(guard) => Some(JobStep::Guard(guard)),
+            ForwardedStep::Show(name) => Some(JobStep::Show(name)),
+            ForwardedStep::Flush => Some(JobStep::Flush),
+            ForwardedStep::Protect(prefixes) => Some(JobStep::Protect(prefixes)),
             ForwardedStep::Store(encoded) => {
                 Command::decode(&mut Reader::new(&encoded)).ok()?;
-                Some(Step::Store(Queued { encoded, shape: ReplyShape::Script }))
+                Some(JobStep::Store(QueuedCommand { encoded, shape: ReplyShape::Script }))
             }
-            ForwardedStep::Failed(reply) => Some(Step::Failed(reply)),
+            ForwardedStep::Failed(reply) => Some(JobStep::Failed(reply)),
         };
         Some(Job {
             bundle_len: steps.len(),
@@ -338,7 +338,7 @@ impl Job {
         let mut end = ForwardedEnd::from_bytes(bytes).ok()?;
         if let ForwardedEnd::Done(replies) | ForwardedEnd::WithMessages(replies, _) = &mut end {
             for (step, reply) in self.steps.iter().zip(replies) {
-                if let (Step::Store(queued), Reply::Bulk(outcome)) = (step, &*reply) {
+                if let (JobStep::Store(queued), Reply::Bulk(outcome)) = (step, &*reply) {
                     *reply = queued.reply(Outcome::from_bytes(outcome).ok()?, &self.caller);
                 }
             }
@@ -358,7 +358,7 @@ impl Job {
     /// The result of a job whose travelling steps have these replies.
     pub fn done_elsewhere(&mut self, mut replies: Vec<Reply>) -> JobEnd {
         // A plain command that is certainly not done goes again, as an ordinary request.
-        if let [Step::Logged(_), ..] = self.steps[..]
+        if let [JobStep::Logged(_), ..] = self.steps[..]
             && let [Reply::Error(_) | Reply::Unserved(Unserved::Rejected(_)), ..] = replies[..]
         {
             replies.clear();
@@ -391,8 +391,8 @@ impl DelegatedJob {
         job.origin = JobOrigin::OwnClient;
         // A standby also delegates the jobs of clients with eventual consistency.
         job.consistency = ReadConsistency::Strong;
-        if let (false, [Step::Store(queued)]) = (job.is_transaction, &mut job.steps[..]) {
-            job.steps = vec![Step::Logged(std::mem::take(&mut queued.encoded))];
+        if let (false, [JobStep::Store(queued)]) = (job.is_transaction, &mut job.steps[..]) {
+            job.steps = vec![JobStep::Logged(std::mem::take(&mut queued.encoded))];
         }
         (self.rights == job.caller.rights()).then_some(job)
     }

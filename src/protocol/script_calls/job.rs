@@ -12,7 +12,7 @@ use nodesync_base::types::groups::ForeignId;
 use nodesync_base::types::{Failure, Index, Key, KeyState, Outcome, Predecessor, Unserved};
 use nodesync_commands::table::{Reply, ReplyShape};
 
-use crate::command::{Queued, Step};
+use crate::command::{JobStep, QueuedCommand};
 use crate::connection::calls::MonitorLine;
 use crate::script_calls::caller::Caller;
 use crate::server::audit::AuditEvent;
@@ -20,8 +20,8 @@ use crate::server::audit::AuditEvent;
 /// Steps of one client that take effect in order.
 #[derive(Debug)]
 pub struct Job {
-    /// A [`Step::Logged`] gets one outcome, and any other step one reply.
-    pub steps: Vec<Step>,
+    /// A [`JobStep::Logged`] gets one outcome, and any other step one reply.
+    pub steps: Vec<JobStep>,
     /// True if all steps must take effect atomically. Otherwise the job may end after any step.
     pub is_transaction: bool,
     /// The keys of WATCH. If one has changed, no step is done.
@@ -41,7 +41,7 @@ pub struct Job {
     /// Whether a node has forwarded the job to this group.
     pub origin: JobOrigin,
     /// The client's request in flight that must take effect first.
-    pub after: Option<JobAfter>,
+    pub after: Option<JobPredecessor>,
     /// If the job follows a write: the encoded commands that the client has in flight, unless they
     /// are long.
     pub earlier_commands: Vec<u8>,
@@ -80,7 +80,7 @@ pub struct Suspension {
 
 impl Job {
     /// A job of a client of this node that is no transaction, and follows no other request.
-    pub fn new(steps: Vec<Step>, consistency: ReadConsistency, caller: Caller) -> Job {
+    pub fn new(steps: Vec<JobStep>, consistency: ReadConsistency, caller: Caller) -> Job {
         Job {
             steps,
             is_transaction: false,
@@ -137,7 +137,7 @@ impl Job {
 /// The request that a job follows. Unless that whole request takes effect, the job is
 /// [returned](JobEnd::Returned).
 #[derive(Clone, Debug)]
-pub enum JobAfter {
+pub enum JobPredecessor {
     /// A part of a proposal.
     Write(Predecessor),
     /// A job that was submitted to the node's script thread. The two jobs end in their order.
@@ -204,12 +204,12 @@ pub enum JobEnd {
     /// The first steps are done. For a transaction these are all steps. No step is done only if the
     /// first is a plain command that has to go as an ordinary request.
     Done {
-        /// One reply for each finished step that is no [`Step::Logged`].
+        /// One reply for each finished step that is no [`JobStep::Logged`].
         replies: Vec<Reply>,
-        /// One outcome for each finished [`Step::Logged`]. No outcome is [`Outcome::Elsewhere`].
+        /// One outcome for each finished [`JobStep::Logged`]. No outcome is [`Outcome::Elsewhere`].
         outcomes: Vec<Outcome>,
         /// The other steps. They are the next job, once the client has space for their replies.
-        rest: Vec<Step>,
+        rest: Vec<JobStep>,
         /// If the client tracks keys: the keys that the job has read, with their states at that
         /// time.
         read: Vec<(Key, KeyState)>,
@@ -245,7 +245,7 @@ impl JobEnd {
         JobEnd::Done { replies, outcomes, rest, read, shown, audited, entry: None }
     }
 
-    /// The result of one [`Step::Logged`].
+    /// The result of one [`JobStep::Logged`].
     pub fn of_outcome(outcome: Outcome) -> JobEnd {
         let (replies, rest, read, shown, audited) = Default::default();
         JobEnd::Done { replies, outcomes: vec![outcome], rest, read, shown, audited, entry: None }
@@ -281,7 +281,7 @@ impl JobEnd {
     }
 }
 
-impl Queued {
+impl QueuedCommand {
     /// Makes the reply to this queued command from its outcome.
     pub fn reply(&self, mut outcome: Outcome, caller: &Caller) -> Reply {
         let limits = caller.limits();

@@ -28,7 +28,7 @@ const GROUPING_MS: u64 = 60_000;
 
 /// The ACL users and ACL LOG. All connections of a node share them.
 #[derive(Clone, Debug, Default)]
-pub struct Access {
+pub struct AccessControl {
     /// The users as of the last applied entry.
     pub users: SharedUsers,
     /// The definitions of search indexes. An index's key prefixes decide who may change it.
@@ -53,7 +53,7 @@ struct AclLog {
 
 /// The reason for a denial, in the order of the checks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Reason {
+pub enum DenialReason {
     /// A wrong password, or no such user.
     Auth,
     /// The user may not use a database.
@@ -72,7 +72,7 @@ pub enum Reason {
 #[derive(Clone, Debug)]
 pub struct AclDenial {
     /// The check that has failed.
-    pub reason: Reason,
+    pub reason: DenialReason,
     /// `toplevel`, `multi` inside a transaction, or `lua` inside a script.
     pub context: &'static str,
     /// The command, key or channel.
@@ -116,17 +116,17 @@ impl AclLogEntry {
     }
 }
 
-impl Reason {
+impl DenialReason {
     /// The `reason` field of ACL LOG.
     pub(crate) fn as_str(self) -> &'static str {
         ["auth", "database", "command", "key", "channel", "tls-cert"][self as usize]
     }
 }
 
-impl Access {
+impl AccessControl {
     /// Access control over the store's users and search indexes.
-    pub fn new(users: SharedUsers, catalog: Arc<Replicated<Catalog>>) -> Access {
-        Access { users, catalog, ..Access::default() }
+    pub fn new(users: SharedUsers, catalog: Arc<Replicated<Catalog>>) -> AccessControl {
+        AccessControl { users, catalog, ..AccessControl::default() }
     }
 
     /// A client's identity for the audit log. `None` if the node has no such log.
@@ -135,7 +135,7 @@ impl Access {
     }
 
     /// The number of denials for this reason since the process started.
-    pub fn refused(&self, reason: Reason) -> u64 {
+    pub fn refused(&self, reason: DenialReason) -> u64 {
         self.acl_log.lock().counts[reason as usize]
     }
 

@@ -13,7 +13,7 @@ use nodesync_commands::table::{REPLY_LEN_MAX, Reply, ReplyShape};
 use parking_lot::Mutex;
 use sha2::{Digest, Sha256};
 
-use crate::server::access::Access;
+use crate::server::access::AccessControl;
 use crate::server::long_requests::LongRequests;
 use crate::server::parameters::Parameters;
 use crate::server::sentinel::SentinelSettings;
@@ -38,9 +38,9 @@ pub struct ServerInfo {
     /// The settings of CONFIG.
     pub config: Parameters,
     /// The founding members that this node still waits for.
-    pub awaited: Awaited,
+    pub awaited: AwaitedFounders,
     /// The ACL users and ACL LOG.
-    pub access: Access,
+    pub access: AccessControl,
     /// The addresses of all nodes for clients.
     pub endpoints: Endpoints,
     /// The settings for clients of Redis Sentinel.
@@ -68,9 +68,9 @@ impl PurgeRequest {
 ///
 /// The node sets the list, and its connections report it to clients.
 #[derive(Clone, Debug, Default)]
-pub struct Awaited(Arc<Mutex<Vec<NodeId>>>);
+pub struct AwaitedFounders(Arc<Mutex<Vec<NodeId>>>);
 
-impl Awaited {
+impl AwaitedFounders {
     /// Replaces the list of awaited members.
     pub fn set(&self, members: Vec<NodeId>) {
         *self.0.lock() = members;
@@ -205,8 +205,8 @@ impl ServerInfo {
             limits: Limits::default(),
             consistency: Consistency::Strong,
             config: Parameters::default(),
-            awaited: Awaited::default(),
-            access: Access::default(),
+            awaited: AwaitedFounders::default(),
+            access: AccessControl::default(),
             endpoints: Endpoints::default(),
             sentinel: SentinelSettings::default(),
             purge_request: PurgeRequest::default(),

@@ -175,7 +175,7 @@ pub type DirectiveParser = fn(&str, &str) -> Option<Result<(&'static str, String
 ///
 /// The policy takes a round trip through the log, so the other changes happen before or after it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct BesidePolicy {
+pub struct ChangesAroundPolicy {
     /// The changes that the node makes before it proposes the policy.
     pub before: Changes,
     /// The changes that revert `before` if the policy is refused.
@@ -335,7 +335,7 @@ impl Parameters {
     /// Splits `changes` into those before and those after a new eviction policy.
     ///
     /// Between the steps, no key may be evicted that both the old and the new settings would keep.
-    pub(crate) fn beside_policy(&self, changes: Changes) -> BesidePolicy {
+    pub(crate) fn beside_policy(&self, changes: Changes) -> ChangesAroundPolicy {
         let bound = |bytes| if bytes == 0 { u64::MAX } else { bytes };
         let former = self.read(setting::MAXMEMORY);
         // Raise `maxmemory` before the policy changes, and lower it afterwards. So neither policy
@@ -345,7 +345,7 @@ impl Parameters {
         let (before, after): (Changes, Changes) =
             changes.into_iter().partition(|(name, _)| raises && *name == setting::MAXMEMORY.name());
         let undo = before.iter().map(|(name, _)| (*name, former.to_string())).collect();
-        BesidePolicy { before, undo, after }
+        ChangesAroundPolicy { before, undo, after }
     }
 
     /// The capacity of SLOWLOG if a command that `took` this long is slow, otherwise `None`.

@@ -9,7 +9,7 @@ use std::time::Duration;
 use nodesync_base::types::{GroupId, NodeId, Publication, SentinelChannel, join_host_port};
 use nodesync_commands::table::Reply;
 
-use crate::server::shard::{Condition, ShardNode, node_name};
+use crate::server::shard::{NodeHealth, ShardNode, node_name};
 
 /// The settings of a node as a sentinel.
 #[derive(Clone, Debug)]
@@ -179,7 +179,7 @@ impl SentinelView<'_> {
     }
 
     fn check_quorum(&self) -> Reply {
-        let usable = self.nodes.iter().filter(|node| node.condition == Condition::Online).count();
+        let usable = self.nodes.iter().filter(|node| node.condition == NodeHealth::Online).count();
         if self.has_quorum {
             return Reply::Status(format!(
                 "OK {usable} usable Sentinels. Quorum and failover authorization can be reached"
@@ -195,9 +195,9 @@ impl SentinelView<'_> {
     /// position.
     fn describe(&self, name: String, node: &ShardNode, role: &str, own: Fields) -> Reply {
         let flags = match node.condition {
-            Condition::Online => role.to_owned(),
-            Condition::Loading => format!("s_down,{role}"),
-            Condition::Fail | Condition::Suspected => format!("s_down,{role},disconnected"),
+            NodeHealth::Online => role.to_owned(),
+            NodeHealth::Loading => format!("s_down,{role}"),
+            NodeHealth::Fail | NodeHealth::Suspected => format!("s_down,{role},disconnected"),
         };
         let common = [
             ("name", name),
@@ -232,7 +232,7 @@ impl SentinelView<'_> {
     }
 
     fn describe_replica(&self, node: &ShardNode, master: &ShardNode) -> Reply {
-        let link = if node.condition == Condition::Online { "ok" } else { "err" };
+        let link = if node.condition == NodeHealth::Online { "ok" } else { "err" };
         let own = vec![
             ("info-refresh", "0".into()),
             ("role-reported", "slave".into()),

@@ -32,7 +32,7 @@ pub enum ShardQuery {
 
 /// The health of a node, as in CLUSTER SHARDS.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Condition {
+pub enum NodeHealth {
     /// The node serves clients.
     Online,
     /// The node is catching up.
@@ -54,7 +54,7 @@ pub struct ShardNode {
     /// The port that clients connect to.
     pub port: u16,
     /// The member's health.
-    pub condition: Condition,
+    pub condition: NodeHealth,
     /// The last index of the member's log.
     pub offset: u64,
     /// When the answering node last heard from the member, in milliseconds since 1970.
@@ -173,8 +173,8 @@ impl Topology {
         let is_master = *id == shard.master;
         flags.push_str(if is_master { "master" } else { "slave" });
         let (mut ping_ms, mut link) = (0, "connected");
-        if matches!(condition, Condition::Fail | Condition::Suspected) {
-            flags.push_str(if *condition == Condition::Fail { ",fail" } else { ",fail?" });
+        if matches!(condition, NodeHealth::Fail | NodeHealth::Suspected) {
+            flags.push_str(if *condition == NodeHealth::Fail { ",fail" } else { ",fail?" });
             (ping_ms, link) = (*heard_ms, "disconnected");
         }
         let master =
@@ -206,8 +206,9 @@ impl Topology {
             shard.nodes.iter().partition(|node| node.id == shard.master);
         // Clients replace their list of nodes with this reply. Without the suspected nodes, a
         // client that has asked a node in a minority would never find the majority.
-        let may_serve =
-            |node: &&ShardNode| matches!(node.condition, Condition::Online | Condition::Suspected);
+        let may_serve = |node: &&ShardNode| {
+            matches!(node.condition, NodeHealth::Online | NodeHealth::Suspected)
+        };
         let replicas = replicas.into_iter().filter(may_serve);
         let nodes = masters.into_iter().chain(replicas).map(|node| {
             Reply::Array(vec![
@@ -225,9 +226,9 @@ impl Topology {
         let nodes = shard.nodes.iter().map(|node| {
             let role = if node.id == shard.master { "master" } else { "replica" };
             let health = match node.condition {
-                Condition::Online | Condition::Suspected => "online",
-                Condition::Loading => "loading",
-                Condition::Fail => "fail",
+                NodeHealth::Online | NodeHealth::Suspected => "online",
+                NodeHealth::Loading => "loading",
+                NodeHealth::Fail => "fail",
             };
             let offset = i64::try_from(node.offset).unwrap_or(i64::MAX);
             let fields = [
@@ -269,8 +270,8 @@ fn ends(range: SlotRange) -> [Reply; 2] {
 mod tests {
     use super::*;
 
-    fn shard(conditions: [Condition; 3]) -> Topology {
-        let node = |(at, condition): (u16, Condition)| ShardNode {
+    fn shard(conditions: [NodeHealth; 3]) -> Topology {
+        let node = |(at, condition): (u16, NodeHealth)| ShardNode {
             id: NodeId(5000 + u32::from(at)),
             host: "h".into(),
             port: 7000 + at,
@@ -293,7 +294,7 @@ mod tests {
 
     #[test]
     fn nodes_have_lines_like_those_of_redis() {
-        let shard = shard([Condition::Online, Condition::Online, Condition::Fail]);
+        let shard = shard([NodeHealth::Online, NodeHealth::Online, NodeHealth::Fail]);
         let names = [5000, 5001, 5002].map(|id| shard.name(GroupId::FIRST, Some(NodeId(id))));
         let whole = shard.name(GroupId::FIRST, None);
         assert!(names.iter().all(|name| name.len() == 40 && *name != whole));
@@ -309,7 +310,7 @@ mod tests {
 
     #[test]
     fn groups_with_equal_ids_have_their_own_names_and_slots() {
-        let one = shard([Condition::Online; 3]);
+        let one = shard([NodeHealth::Online; 3]);
         let mut two = one.clone();
         let slots = SlotSet::of(SlotRange { first: 7, last: 7 });
         two.shards[0].slots = two.shards[0].slots.without(&slots);
@@ -348,9 +349,9 @@ mod tests {
             range[2..].iter().map(port).collect::<Vec<_>>()
         };
         let all = [7001, 7000, 7002].map(Reply::Integer);
-        assert_eq!(ports([Condition::Online; 3]), all);
-        assert_eq!(ports([Condition::Online, Condition::Suspected, Condition::Suspected]), all);
-        let some = [Condition::Online, Condition::Online, Condition::Loading];
+        assert_eq!(ports([NodeHealth::Online; 3]), all);
+        assert_eq!(ports([NodeHealth::Online, NodeHealth::Suspected, NodeHealth::Suspected]), all);
+        let some = [NodeHealth::Online, NodeHealth::Online, NodeHealth::Loading];
         assert_eq!(ports(some), all[..2]);
     }
 }

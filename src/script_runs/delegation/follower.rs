@@ -14,7 +14,7 @@ use nodesync_base::clock::Now;
 use nodesync_base::codec::ByteForm;
 use nodesync_base::types::{Metadata, Outcome, RequestId, Unknown, control};
 use nodesync_commands::Command;
-use nodesync_protocol::{JobEnd, ReadConsistency, ScriptCall, Step, Suspicion};
+use nodesync_protocol::{CrashSuspicion, JobEnd, JobStep, ReadConsistency, ScriptCall};
 use nodesync_service::Request;
 use nodesync_store::Store;
 use xxhash_rust::xxh3::xxh3_64;
@@ -91,7 +91,7 @@ struct ProposalDraft {
     sent: Vec<SentUnit>,
     scripts: usize,
     bytes: usize,
-    suspicion: Suspicion,
+    suspicion: CrashSuspicion,
 }
 
 impl ProposalDraft {
@@ -129,18 +129,18 @@ fn size_of_call(call: &ScriptCall) -> usize {
     call.words().map(|word| word.len() + size_of::<u32>()).sum()
 }
 
-fn calls_in(steps: &[Step]) -> impl Iterator<Item = &ScriptCall> {
-    steps.iter().filter_map(|step| if let Step::Run(call) = step { Some(call) } else { None })
+fn calls_in(steps: &[JobStep]) -> impl Iterator<Item = &ScriptCall> {
+    steps.iter().filter_map(|step| if let JobStep::Run(call) = step { Some(call) } else { None })
 }
 
 /// The mark that makes all calls of a proposal suspect until the leader reports on them.
-fn suspicion_of(sent: &[SentUnit]) -> Option<&Suspicion> {
+fn suspicion_of(sent: &[SentUnit]) -> Option<&CrashSuspicion> {
     sent.iter().find_map(|unit| unit.suspicion.as_ref())
 }
 
 impl Delegator {
     /// Notes that these steps have run to their end at this node.
-    pub fn note_run(&mut self, store: &Store, steps: &[Step], took: Duration) {
+    pub fn note_run(&mut self, store: &Store, steps: &[JobStep], took: Duration) {
         if self.known.len() >= KNOWN_MAX {
             self.known.clear();
         }
@@ -157,7 +157,7 @@ impl Delegator {
         self.leader_percent = (3 * self.leader_percent + percent as u32) / 4;
     }
 
-    fn admits(&self, now: Now, store: &Store, step: &Step) -> bool {
+    fn admits(&self, now: Now, store: &Store, step: &JobStep) -> bool {
         let mut is_served = true;
         if store.layout_revision() > 0 {
             let mut check = |key: &[u8]| {
@@ -167,12 +167,12 @@ impl Delegator {
         }
         match step {
             // A suspect call may have crashed one leader already.
-            Step::Run(call) if call.is_suspect() => false,
-            Step::Run(call) => self.known.get(&fingerprint(store, call)).is_some_and(|known| {
+            JobStep::Run(call) if call.is_suspect() => false,
+            JobStep::Run(call) => self.known.get(&fingerprint(store, call)).is_some_and(|known| {
                 is_served && now >= known.stays_until && size_of_call(call) <= known.bytes_max
             }),
-            Step::Store(queued) => is_served && !queued.command().is_message(),
-            Step::Logged(encoded) => is_served && !needs_own_node(encoded),
+            JobStep::Store(queued) => is_served && !queued.command().is_message(),
+            JobStep::Logged(encoded) => is_served && !needs_own_node(encoded),
             _ => false,
         }
     }
@@ -193,9 +193,9 @@ impl<L> Scripts<L> {
     /// Returns whether the lane waits.
     pub(crate) fn awaits_report(&mut self, id: LaneId) -> bool {
         let lane = &self.lanes[id];
-        let has_call = |suspicion: &Suspicion| {
+        let has_call = |suspicion: &CrashSuspicion| {
             let is_marked = |call: &ScriptCall| call.suspicion.as_ref() == Some(suspicion);
-            lane.upcoming().any(|step| matches!(step, Step::Run(call) if is_marked(call)))
+            lane.upcoming().any(|step| matches!(step, JobStep::Run(call) if is_marked(call)))
         };
         if lane.in_flight().is_some() {
             return false;
@@ -330,7 +330,7 @@ impl<L> Scripts<L> {
             let steps = job.unit_at(at);
             let suspicion = Some(draft.suspicion.clone());
             for step in &mut job.steps[steps] {
-                if let Step::Run(call) = step {
+                if let JobStep::Run(call) = step {
                     call.suspicion.clone_from(&suspicion);
                 }
             }

@@ -17,7 +17,7 @@ use nodesync_base::types::{Level, Predecessor, Proposal, RequestId, UnixTime, co
 use nodesync_commands::{Command, Scripted};
 use nodesync_lua::Engine;
 use nodesync_protocol::{
-    AuditEvent, Job, JobEnd, NodeRequest, ReadConsistency, Reply, ServerInfo, Step,
+    AuditEvent, Job, JobEnd, JobStep, NodeRequest, ReadConsistency, Reply, ServerInfo,
 };
 use nodesync_raft::replica::delegation::DELEGATION_TIMEOUT;
 use nodesync_service::Ticket;
@@ -86,7 +86,7 @@ impl DelegatedRound {
                 DelegatedUnit::Check(predecessor) => {
                     (round.check(*predecessor), TentativeResult::Check)
                 }
-                DelegatedUnit::Job(Some(job)) if matches!(job.steps[..], [Step::Logged(_)]) => {
+                DelegatedUnit::Job(Some(job)) if matches!(job.steps[..], [JobStep::Logged(_)]) => {
                     let keys = || declared_keys(&mut later.iter().flat_map(DelegatedUnit::steps));
                     round.log(job, 0, &mut |key| declared.get_or_insert_with(keys).contains(key))?
                 }
@@ -121,7 +121,7 @@ impl DelegatedRound {
 }
 
 impl DelegatedUnit {
-    fn steps(&self) -> &[Step] {
+    fn steps(&self) -> &[JobStep] {
         if let DelegatedUnit::Job(Some(job)) = self { &job.steps } else { &[] }
     }
 }

@@ -8,7 +8,7 @@
 use nodesync_base::codec::ByteForm;
 use nodesync_base::types::{Failure, Outcome};
 use nodesync_commands::Command;
-use nodesync_protocol::{Job, Reply, Step};
+use nodesync_protocol::{Job, JobStep, Reply};
 
 use super::{Round, SLICE};
 use crate::host::{Interrupted, Workspace};
@@ -28,7 +28,7 @@ impl Round {
             self.with(|workspace| workspace.speculating.as_ref().map(|run| run.scripts_max))
         {
             // Runs with the same outcomes must take the same steps, so time does not count.
-            let is_script = matches!(job.steps[at], Step::Run(_) | Step::Failed(_));
+            let is_script = matches!(job.steps[at], JobStep::Run(_) | JobStep::Failed(_));
             let goes_along = is_script && at < job.publish_barrier.unwrap_or(most).min(most);
             return (goes_along || most > 1 && at < job.bundle_len)
                 && self.with(|it| it.result_bytes) < TRANSACTION_BYTES_MAX;
@@ -85,11 +85,11 @@ impl Round {
         match job.steps[at] {
             _ if job.is_transaction => return false,
             // The bounds of scripts do not hold for a plain command.
-            Step::Store(_) if at > 0 => job.steps.truncate(at),
-            Step::Logged(_) if at > 0 => job.bundle_len = at,
+            JobStep::Store(_) if at > 0 => job.steps.truncate(at),
+            JobStep::Logged(_) if at > 0 => job.bundle_len = at,
             // The client's node takes this error for "not done", and sends an ordinary request.
-            Step::Store(_) => job.steps = vec![Step::Failed(error.clone())],
-            Step::Logged(_) => split(),
+            JobStep::Store(_) => job.steps = vec![JobStep::Failed(error.clone())],
+            JobStep::Logged(_) => split(),
             // The outcomes of the other steps may have taken the memory of the script.
             _ if may_be_crowded_out => split(),
             _ => return false,

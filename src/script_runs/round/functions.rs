@@ -17,7 +17,7 @@ use nodesync_protocol::{Caller, LibraryStep, Permits, Reply, ScriptCall, script_
 
 use super::invocation::Callee;
 use super::{Round, WRITE_FLAG};
-use crate::host::{Interrupted, Task};
+use crate::host::{Interrupted, ScriptTask};
 
 /// The longest name of a library or a function.
 const NAME_BYTES_MAX: usize = 256;
@@ -187,9 +187,10 @@ impl Round {
         }
         let sha = nodesync_lua::sha(code);
         let permits = Permits { may_write: false, may_grow: false };
-        let declared = self.hosted(Task::Load, caller, Database::ZERO, permits, |seed, host| {
-            engine.declare(&Call { sha: &sha, text: code, keys: &[], args: &[], seed }, host)
-        });
+        let declared =
+            self.hosted(ScriptTask::Load, caller, Database::ZERO, permits, |seed, host| {
+                engine.declare(&Call { sha: &sha, text: code, keys: &[], args: &[], seed }, host)
+            });
         let function = |Declared { name, description, flags }| Function {
             name,
             description: description.map(Bytes::from),

@@ -6,7 +6,7 @@ use nodesync_lua::{Call, Engine, Invocation, Resp};
 use nodesync_protocol::{Caller, Permits, Reply, ScriptCall};
 
 use super::Round;
-use crate::host::{Interrupted, Task};
+use crate::host::{Interrupted, ScriptTask};
 
 const CRASHED: &str = "ERR the script has crashed its interpreter: nothing of it was done";
 const NO_INTERPRETER: &str =
@@ -36,7 +36,7 @@ impl Round {
             None
         };
         let Callee { sha, text, function } = callee;
-        let task = if function.is_some() { Task::Function(call) } else { Task::Script };
+        let task = if function.is_some() { ScriptTask::Function(call) } else { ScriptTask::Script };
         let (keys, args): (Vec<_>, Vec<_>) = (call.keys().collect(), call.args().collect());
         let memory_bytes_max = self.with(|it| it.memory_limit);
         let result = self.hosted(task, caller, call.database, permits, |seed, host| {

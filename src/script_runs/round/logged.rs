@@ -10,7 +10,7 @@ use std::collections::BTreeSet;
 
 use nodesync_base::types::{Key, KeyState, Outcome};
 use nodesync_commands::{Command, Scope, Scripted};
-use nodesync_protocol::{Job, JobEnd, Step};
+use nodesync_protocol::{Job, JobEnd, JobStep};
 use nodesync_store::Abort;
 
 use super::Round;
@@ -21,7 +21,7 @@ use crate::requests::TentativeResult;
 const LOOKAHEAD_STEPS: usize = 1_024;
 
 /// The stored names of the keys that the scripts and transactions among these steps declare.
-pub(crate) fn declared_keys(steps: &mut dyn Iterator<Item = &Step>) -> BTreeSet<Key> {
+pub(crate) fn declared_keys(steps: &mut dyn Iterator<Item = &JobStep>) -> BTreeSet<Key> {
     let (mut keys, mut name) = (BTreeSet::<Key>::new(), Vec::new());
     for step in steps.take(LOOKAHEAD_STEPS) {
         step.for_each_declared_key(&mut name, &mut |key| {
@@ -50,7 +50,9 @@ impl Round {
         at: usize,
         is_declared: &mut dyn FnMut(&[u8]) -> bool,
     ) -> Result<(usize, TentativeResult), Interrupted> {
-        let Step::Logged(encoded) = &job.steps[at] else { unreachable!("the caller has looked") };
+        let JobStep::Logged(encoded) = &job.steps[at] else {
+            unreachable!("the caller has looked")
+        };
         let command = Command::decode_all(encoded).next().and_then(Result::ok);
         let command = command.expect("the session has encoded it");
         // Without space the leader would refuse the scripts of the entry too.

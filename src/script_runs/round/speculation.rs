@@ -10,18 +10,18 @@ use std::rc::Rc;
 
 use nodesync_base::clock::Now;
 use nodesync_lua::Engine;
-use nodesync_protocol::{Caller, Job, JobEnd, ReadConsistency, Reply, ScriptCall, Step};
+use nodesync_protocol::{Caller, Job, JobEnd, JobStep, ReadConsistency, Reply, ScriptCall};
 
 use super::{Round, RunConditions};
-use crate::host::{Interrupted, ScriptNode, SpeculationContext, Task};
-use crate::speculation::{Branches, Speculation, Work, WorkEnd, run_commands};
+use crate::host::{Interrupted, ScriptNode, ScriptTask, SpeculationContext};
+use crate::speculation::{Branches, PartResult, Speculation, TransactionPart, run_commands};
 
 /// The state of a run that stays with the interpreter while one of its scripts is suspended.
 pub(crate) struct SpeculativeRun {
     round: Round,
     /// The position of the current part of the transaction.
     work: usize,
-    ends: Vec<WorkEnd>,
+    ends: Vec<PartResult>,
     is_stale: bool,
     messages: Vec<(u8, Vec<u8>)>,
     suspended: Option<SuspendedJob>,
@@ -57,17 +57,19 @@ impl SpeculativeRun {
 
     /// Goes on until the run ends, or until a script is suspended in `engine`.
     pub fn advance(&mut self, engine: &mut Engine, speculation: Speculation) -> Speculation {
-        let Speculation { mut works, mut branches, scripts_max, is_fresh, .. } = speculation;
+        let Speculation { mut client_parts, mut branches, scripts_max, is_fresh, .. } = speculation;
         let begun = self.round.node.now();
         branches.resume();
         let messages = mem::take(&mut self.messages);
         let speculating =
             SpeculationContext { branches, scripts_max, messages, is_suspendable: false };
         self.round.with(|workspace| workspace.speculating = Some(Box::new(speculating)));
-        while let Some(work) = works.get_mut(self.work) {
+        while let Some(work) = client_parts.get_mut(self.work) {
             let end = match work {
-                Work::Job(job) => self.advance_job(engine, job, is_fresh).map(WorkEnd::Job),
-                Work::Commands(commands) => {
+                TransactionPart::Job(job) => {
+                    self.advance_job(engine, job, is_fresh).map(PartResult::Job)
+                }
+                TransactionPart::Commands(commands) => {
                     self.round.with(|workspace| Some(run_commands(workspace.branches()?, commands)))
                 }
             };
@@ -86,7 +88,7 @@ impl SpeculativeRun {
             return Speculation {
                 is_fresh,
                 took,
-                ..Speculation::new(works, branches, scripts_max)
+                ..Speculation::new(client_parts, branches, scripts_max)
             };
         }
         self.round.with(|workspace| {
@@ -94,10 +96,10 @@ impl SpeculativeRun {
                 .add_keyless(workspace.transaction.written(), workspace.transaction.allows_oom())
         });
         let (ends, is_stale) = (mem::take(&mut self.ends), self.is_stale);
-        if ends.len() == works.len() && !branches.has_guessed() {
+        if ends.len() == client_parts.len() && !branches.has_guessed() {
             messages.iter().for_each(|(level, message)| self.round.node.log(*level, message));
         }
-        Speculation { works, branches, scripts_max, is_fresh, is_stale, ends, took }
+        Speculation { client_parts, branches, scripts_max, is_fresh, is_stale, ends, took }
     }
 
     /// Begins or resumes a job. Returns its result, unless it is suspended or interrupted.
@@ -130,7 +132,8 @@ impl SpeculativeRun {
             Err(Interrupted::Suspended(replies)) => {
                 let (step, since) = (replies.len(), self.round.node.now());
                 job.note_suspension(step, now.0);
-                let is_function = matches!(&job.steps[step], Step::Run(call) if call.is_function);
+                let is_function =
+                    matches!(&job.steps[step], JobStep::Run(call) if call.is_function);
                 self.suspended = Some(SuspendedJob { since, is_function, caller, replies });
             }
             Err(interrupted) => {
@@ -163,7 +166,7 @@ impl Round {
         call: &ScriptCall,
         caller: &Caller,
     ) -> Result<Reply, Interrupted> {
-        let task = if call.is_function { Task::Function(call) } else { Task::Script };
+        let task = if call.is_function { ScriptTask::Function(call) } else { ScriptTask::Script };
         self.node.set_task(Some(task));
         let result = self.end_task(engine.resume())?;
         self.finish_script(result, caller)

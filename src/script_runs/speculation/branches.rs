@@ -47,7 +47,7 @@ const ANY_STATE: KeyState = KeyState::Until(UnixTime(u64::MAX));
 
 /// A group's report on the commands that it has executed on a stage.
 #[derive(Clone, Debug)]
-pub struct Executed {
+pub struct BranchReport {
     /// The time at which the commands have run.
     pub time: UnixTime,
     /// The outcome and the effect of each command.
@@ -58,7 +58,7 @@ pub struct Executed {
     pub copies: Vec<(Key, Bytes)>,
 }
 
-byte_form!(struct Executed { time, results, read_set, copies });
+byte_form!(struct BranchReport { time, results, read_set, copies });
 
 /// A key has changed between two reports.
 #[derive(Debug)]
@@ -499,9 +499,9 @@ impl Branches {
         &mut self,
         group: GroupId,
         calls: &[usize],
-        report: Executed,
+        report: BranchReport,
     ) -> Result<(), KeyChanged> {
-        let Executed { time, results, read_set, copies } = report;
+        let BranchReport { time, results, read_set, copies } = report;
         self.times.insert(group, time);
         if self.has_all_outcomes() {
             self.unbudgeted.remove(&group);

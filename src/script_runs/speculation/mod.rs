@@ -32,10 +32,10 @@ use std::time::Duration;
 use bytes::Bytes;
 use nodesync_base::types::Outcome;
 use nodesync_commands::Command;
-use nodesync_protocol::{Job, JobEnd, Step};
+use nodesync_protocol::{Job, JobEnd, JobStep};
 
 pub use self::branches::is_blind_write;
-pub use self::branches::{Branches, Executed, LongValue, ValueSource};
+pub use self::branches::{BranchReport, Branches, LongValue, ValueSource};
 pub use self::stage::{BranchStage, StageError};
 
 /// From this run on, guesses are made with copies of the keys. That helps, for example, a loop that
@@ -47,16 +47,16 @@ pub const RUNS_BEFORE_SUSPENSION: u64 = RUNS_BEFORE_COPIES + 2;
 
 /// One client's part of a transaction. Requests of several clients can share a transaction.
 #[derive(Debug)]
-pub enum Work {
+pub enum TransactionPart {
     /// Encoded commands.
     Commands(Vec<Bytes>),
     /// A job with scripts.
     Job(Box<Job>),
 }
 
-/// The result of a [`Work`].
+/// The result of a [`TransactionPart`].
 #[derive(Debug)]
-pub enum WorkEnd {
+pub enum PartResult {
     /// The outcomes of the first commands, at least of one command.
     Outcomes(Vec<Outcome>),
     /// The result of the job.
@@ -66,7 +66,7 @@ pub enum WorkEnd {
 /// A transaction between two runs. It travels to the thread that runs scripts if it has a job.
 pub struct Speculation {
     /// The clients' parts, which take effect in this order.
-    pub works: Vec<Work>,
+    pub client_parts: Vec<TransactionPart>,
     /// The commands that the runs so far have called, and the known outcomes.
     pub branches: Branches,
     /// The most scripts of one pipeline that take part.
@@ -77,38 +77,44 @@ pub struct Speculation {
     /// a script.
     pub is_stale: bool,
     /// The result of each part that has ended in the latest run.
-    pub ends: Vec<WorkEnd>,
+    pub ends: Vec<PartResult>,
     /// The time of the latest run in the interpreter.
     pub took: Duration,
 }
 
 impl Speculation {
     /// A transaction before its first run.
-    pub fn new(works: Vec<Work>, branches: Branches, scripts_max: usize) -> Speculation {
+    pub fn new(
+        client_parts: Vec<TransactionPart>,
+        branches: Branches,
+        scripts_max: usize,
+    ) -> Speculation {
         let (is_fresh, is_stale, ends, took) = Default::default();
-        Speculation { works, branches, scripts_max, is_fresh, is_stale, ends, took }
+        Speculation { client_parts, branches, scripts_max, is_fresh, is_stale, ends, took }
     }
 
     /// True if the latest run counts. A script that has exceeded a limit has no result: its calls
     /// are still in the run, and it gets its error in the next run.
     pub fn is_complete(&self) -> bool {
-        !self.branches.has_guessed() && self.ends.len() == self.works.len()
+        !self.branches.has_guessed() && self.ends.len() == self.client_parts.len()
     }
 
     /// True if more than one script may take part.
     pub fn has_several_scripts(&self) -> bool {
-        let scripts = |work: &Work| match work {
-            Work::Job(job) => job.steps.iter().filter(|step| matches!(step, Step::Run(_))).count(),
-            Work::Commands(_) => 0,
+        let scripts = |work: &TransactionPart| match work {
+            TransactionPart::Job(job) => {
+                job.steps.iter().filter(|step| matches!(step, JobStep::Run(_))).count()
+            }
+            TransactionPart::Commands(_) => 0,
         };
-        self.works.iter().map(scripts).sum::<usize>() > 1
+        self.client_parts.iter().map(scripts).sum::<usize>() > 1
     }
 
     /// True if one of the parts carries the message of a PUBLISH.
     pub fn has_messages(&self) -> bool {
-        self.works.iter().any(|work| match work {
-            Work::Job(job) => job.first_message().is_some(),
-            Work::Commands(commands) => {
+        self.client_parts.iter().any(|work| match work {
+            TransactionPart::Job(job) => job.first_message().is_some(),
+            TransactionPart::Commands(commands) => {
                 commands.iter().any(|encoded| Command::any_has_messages(encoded))
             }
         })
@@ -116,13 +122,13 @@ impl Speculation {
 
     /// Runs the transaction, unless it needs the interpreter. True if it has run.
     pub fn run_without_scripts(&mut self) -> bool {
-        if self.works.iter().any(|work| matches!(work, Work::Job(_))) {
+        if self.client_parts.iter().any(|work| matches!(work, TransactionPart::Job(_))) {
             return false;
         }
         self.branches.begin_run();
         self.ends.clear();
-        for work in &self.works {
-            if let Work::Commands(commands) = work {
+        for work in &self.client_parts {
+            if let TransactionPart::Commands(commands) = work {
                 self.ends.push(run_commands(&mut self.branches, commands));
             }
         }
@@ -130,14 +136,14 @@ impl Speculation {
     }
 }
 
-/// Runs the commands of a [`Work::Commands`].
-pub(super) fn run_commands(branches: &mut Branches, commands: &[Bytes]) -> WorkEnd {
+/// Runs the commands of a [`TransactionPart::Commands`].
+pub(super) fn run_commands(branches: &mut Branches, commands: &[Bytes]) -> PartResult {
     let commands = commands.iter().flat_map(|encoded| Command::decode_all(encoded).flatten());
-    WorkEnd::Outcomes(commands.map(|command| branches.run(command)).collect())
+    PartResult::Outcomes(commands.map(|command| branches.run(command)).collect())
 }
 
 impl fmt::Debug for Speculation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "a transaction of {} clients", self.works.len())
+        write!(f, "a transaction of {} clients", self.client_parts.len())
     }
 }

@@ -14,13 +14,13 @@ use nodesync_base::types::{
 };
 use nodesync_lua::{Aborted, Engine, Host, Invocation, Isolated, Resp};
 use nodesync_persistence::testing::cold::{spill_changed, spill_in_memory};
-use nodesync_protocol::{Job, JobAfter, JobEnd, JobHandle, NodeRequest, Reply, ServerInfo};
+use nodesync_protocol::{Job, JobEnd, JobHandle, JobPredecessor, NodeRequest, Reply, ServerInfo};
 use nodesync_raft::replica::ReadId;
 use nodesync_service::{Answer, Connection, Request, RequestHandle, Ticket};
 use nodesync_store::testing::requests::{encoded, raise_level};
 use nodesync_store::{Applied, ReaderJob, Store, Writer};
 
-use crate::{ScriptNode, ScriptShell, Scripts, Task};
+use crate::{ScriptNode, ScriptShell, ScriptTask, Scripts};
 
 /// The node's clock is behind the leader's.
 const NODE_CLOCK: UnixTime = UnixTime(1_000_000);
@@ -91,7 +91,7 @@ impl ScriptNode for Node {
         Some(Rc::clone(&self.isolated) as _)
     }
 
-    fn set_task(&self, task: Option<Task<'_>>) {
+    fn set_task(&self, task: Option<ScriptTask<'_>>) {
         if task.is_some() {
             self.now.set(self.now.get() + self.script_time.get());
         }
@@ -197,25 +197,25 @@ impl Bench {
     }
 
     /// Submits the requests of a new client, and runs all rounds that can run.
-    pub fn send(&mut self, requests: &str) -> JobAfter {
+    pub fn send(&mut self, requests: &str) -> JobPredecessor {
         let handle = self.submit_with(requests, &|_| {});
         self.work();
-        JobAfter::Job(handle)
+        JobPredecessor::Job(handle)
     }
 
     /// Submits further requests of an existing client, and runs all rounds that can run.
-    pub fn send_after(&mut self, after: &JobAfter, requests: &str) -> JobAfter {
+    pub fn send_after(&mut self, after: &JobPredecessor, requests: &str) -> JobPredecessor {
         let handle = self.submit_with(requests, &|job| job.after = Some(after.clone()));
         self.work();
-        JobAfter::Job(handle)
+        JobPredecessor::Job(handle)
     }
 
     /// Submits further requests of an existing client, with a job for each request. A connection
     /// keeps a command that may take long out of the job of a script.
-    pub fn send_apart(&mut self, mut after: JobAfter, requests: &str) -> JobAfter {
+    pub fn send_apart(&mut self, mut after: JobPredecessor, requests: &str) -> JobPredecessor {
         for request in requests.split("; ") {
             let handle = self.submit_with(request, &|job| job.after = Some(after.clone()));
-            after = JobAfter::Job(handle);
+            after = JobPredecessor::Job(handle);
         }
         self.work();
         after
@@ -240,10 +240,10 @@ impl Bench {
     }
 
     /// Applies an ordinary write before the proposals in flight.
-    pub fn write(&mut self, request: &str) -> JobAfter {
+    pub fn write(&mut self, request: &str) -> JobPredecessor {
         self.log.proposals += 1;
         self.apply(self.log.proposals, encoded(request).into());
-        JobAfter::Write(Predecessor { seq: self.log.proposals, part: 0 })
+        JobPredecessor::Write(Predecessor { seq: self.log.proposals, part: 0 })
     }
 
     /// Applies a write, and moves its value to a disk.

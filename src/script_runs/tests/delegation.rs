@@ -12,7 +12,7 @@ use nodesync_base::clock::Now;
 use nodesync_base::types::{
     Level, NodeId, Predecessor, Proposal, Rejected, RequestId, UnixTime, Unknown, Version, control,
 };
-use nodesync_protocol::{JobAfter, NodeRequest, ReadConsistency, Reply, ServerInfo};
+use nodesync_protocol::{JobPredecessor, NodeRequest, ReadConsistency, Reply, ServerInfo};
 use nodesync_raft::replica::ReadId;
 use nodesync_service::{Answer, Request, RequestHandle, Ticket};
 use nodesync_store::Store;
@@ -234,7 +234,7 @@ fn the_rest_of_a_pipeline_follows_its_script_to_the_leader() {
 #[test]
 fn delegated_successors_of_an_incomplete_write_do_nothing() {
     let mut pair = Pair::new();
-    let lost = JobAfter::Write(Predecessor { seq: 99, part: 0 });
+    let lost = JobPredecessor::Write(Predecessor { seq: 99, part: 0 });
     let first = pair.follower.send_after(&lost, "!INCR a; INCR a");
     pair.follower.send_after(&first, "!INCR a");
     pair.expect(1, "? ? | ?");

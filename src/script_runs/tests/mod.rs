@@ -10,7 +10,7 @@ use nodesync_base::rng::Rng;
 use nodesync_base::types::{
     KeyState, Level, Predecessor, Rejected, UnixTime, Unknown, Version, Write,
 };
-use nodesync_protocol::{JobAfter, ReadConsistency};
+use nodesync_protocol::{JobPredecessor, ReadConsistency};
 
 use self::bench::Bench;
 use crate::ScriptNode;
@@ -211,7 +211,7 @@ fn a_round_that_overtakes_its_predecessor_runs_again() {
 #[test]
 fn the_successors_of_an_incomplete_request_come_back_untouched() {
     let mut bench = bench();
-    let lost = JobAfter::Write(Predecessor { seq: 99, part: 0 });
+    let lost = JobPredecessor::Write(Predecessor { seq: 99, part: 0 });
     let first = bench.send_after(&lost, "!INCR a; INCR a");
     let second = bench.send_after(&first, "!INCR a");
     expect(&mut bench, 1, "? ? | ?");
@@ -227,7 +227,7 @@ fn the_successors_of_an_incomplete_request_come_back_untouched() {
 #[test]
 fn a_job_comes_back_if_the_write_before_it_has_filled_the_queue() {
     let mut bench = bench();
-    let write = JobAfter::Write(Predecessor { seq: 99, part: 0 });
+    let write = JobPredecessor::Write(Predecessor { seq: 99, part: 0 });
     bench.send_after(&write, "SET b 1; !INCR a");
     bench.refuse(Rejected::Busy.into());
     assert_eq!(bench.finish().1, "? ?");
@@ -243,7 +243,7 @@ fn conflicts_with_the_write_before_a_job_cause_no_claim() {
     for _ in 0..4 {
         // The job's entry takes the next number.
         let write = Predecessor { seq: bench.log.proposals + 2, part: 0 };
-        bench.send_after(&JobAfter::Write(write), "!INCR a");
+        bench.send_after(&JobPredecessor::Write(write), "!INCR a");
         bench.write("SET a 5");
         expect(&mut bench, 2, "6");
     }

@@ -23,7 +23,7 @@ use nodesync_commands::{Command, Evict, SetEvictionPolicy};
 use nodesync_raft::replica::MemoryPressure;
 use nodesync_store::{EvictingDatabase, Store};
 
-use crate::background::sweeper::Sweep;
+use crate::background::sweeper::BackgroundStep;
 
 /// The pause while writes come and memory is nearly full.
 const INTERVAL: Duration = Duration::from_millis(5);
@@ -95,26 +95,31 @@ impl Evictor {
     }
 
     /// The next step. `pressure` is `None` if this node does not lead.
-    pub fn next(&mut self, level: Level, pressure: Option<MemoryPressure>, store: &Store) -> Sweep {
+    pub fn next(
+        &mut self,
+        level: Level,
+        pressure: Option<MemoryPressure>,
+        store: &Store,
+    ) -> BackgroundStep {
         let is_idle = mem::replace(&mut self.applied, store.applied()) == self.applied;
         // Nothing was applied, so the proposal was refused. An immediate retry would be refused
         // too.
         if mem::take(&mut self.has_proposed) && is_idle {
-            return Sweep::Sleep(IDLE);
+            return BackgroundStep::Sleep(IDLE);
         }
         let step = match pressure {
             _ if let Some(initial) = self.initial_policy(level, store) => initial,
             Some(pressure) if store.eviction().evictable() != Evictable::Off => {
                 self.evict(pressure, store, is_idle)
             }
-            _ => Sweep::Sleep(Duration::MAX),
+            _ => BackgroundStep::Sleep(Duration::MAX),
         };
-        self.has_proposed = matches!(step, Sweep::Ask(_));
+        self.has_proposed = matches!(step, BackgroundStep::Ask(_));
         step
     }
 
     /// The proposal of the node's flag, if the cluster has no policies yet.
-    fn initial_policy(&mut self, level: Level, store: &Store) -> Option<Sweep> {
+    fn initial_policy(&mut self, level: Level, store: &Store) -> Option<BackgroundStep> {
         // The other groups copy the policies of the metadata group.
         let is_too_late = |_: &mut PolicyChange| {
             !store.policies().get().is_default()
@@ -123,30 +128,32 @@ impl Evictor {
         self.configured.take_if(is_too_late);
         let change = self.configured.clone().filter(|_| level.rules().has_eviction)?;
         let command = Command::from(SetEvictionPolicy { change, is_initial: true });
-        Some(Sweep::Ask(command.to_vec().into()))
+        Some(BackgroundStep::Ask(command.to_vec().into()))
     }
 
-    fn evict(&mut self, pressure: MemoryPressure, store: &Store, is_idle: bool) -> Sweep {
+    fn evict(&mut self, pressure: MemoryPressure, store: &Store, is_idle: bool) -> BackgroundStep {
         // A restored store begins at the first feature level, which counts its data differently.
         // The data may seem twice as large until the store has applied the entry that raises the
         // level.
         if !store.published.rules().has_eviction {
-            return Sweep::Sleep(INTERVAL);
+            return BackgroundStep::Sleep(INTERVAL);
         }
         let headroom = (pressure.limit / HEADROOM_PART).min(HEADROOM_MAX);
         let mark = (pressure.limit - headroom).saturating_sub(store.groups.locks.reserved_bytes());
         let data = store.data_bytes();
         let databases: Vec<EvictingDatabase> = store.eviction().databases().collect();
         if data <= mark || databases.is_empty() {
-            return Sweep::Sleep(if is_idle || data < mark / 2 { IDLE } else { INTERVAL });
+            return BackgroundStep::Sleep(if is_idle || data < mark / 2 { IDLE } else { INTERVAL });
         }
         let wanted = data - mark + (headroom / 4).min(SURPLUS_MAX);
         let victims = self.sample(store, &databases, wanted).victims(wanted);
         if victims.is_empty() {
-            return Sweep::Sleep(INTERVAL);
+            return BackgroundStep::Sleep(INTERVAL);
         }
         let victims = victims.iter().map(|victim| (&victim.key[..], victim.version)).collect();
-        Sweep::Ask(Command::from(Evict { victims, floor: pressure.drained }).to_vec().into())
+        BackgroundStep::Ask(
+            Command::from(Evict { victims, floor: pressure.drained }).to_vec().into(),
+        )
     }
 
     /// Samples enough keys to choose victims of `wanted` bytes among them.

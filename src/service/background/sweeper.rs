@@ -56,20 +56,20 @@ pub struct Sweeper {
 
 /// The next step of the sweeper, or of the evictor.
 #[derive(Debug, PartialEq, Eq)]
-pub enum Sweep {
+pub enum BackgroundStep {
     /// Propose these commands, wait for the answer, and call again.
     Ask(Bytes),
     /// Call again after this time, or as soon as a key gets an earlier expiry than all others.
     Sleep(Duration),
 }
 
-impl Sweep {
+impl BackgroundStep {
     /// This step if it is a proposal. Otherwise the proposal of `other`, or the shorter of the two
     /// sleeps.
-    pub fn or_else(self, other: impl FnOnce() -> Sweep) -> Sweep {
-        let Sweep::Sleep(own) = self else { return self };
+    pub fn or_else(self, other: impl FnOnce() -> BackgroundStep) -> BackgroundStep {
+        let BackgroundStep::Sleep(own) = self else { return self };
         match other() {
-            Sweep::Sleep(time) => Sweep::Sleep(time.min(own)),
+            BackgroundStep::Sleep(time) => BackgroundStep::Sleep(time.min(own)),
             proposal => proposal,
         }
     }
@@ -89,7 +89,7 @@ fn keep_loadable(keys: &mut Vec<Key>, time: UnixTime, store: &Store) {
 impl Sweeper {
     /// The next step. `time` is the timestamp that a new entry would get now. `None` if this node
     /// does not lead.
-    pub fn next(&mut self, time: Option<UnixTime>, store: &Store) -> Sweep {
+    pub fn next(&mut self, time: Option<UnixTime>, store: &Store) -> BackgroundStep {
         let (Some(time), Some(earliest)) = (time, store.due.earliest()) else {
             // A follower searches too. That raises the lower bounds on expiries, by which its reads
             // rule out expired keys.
@@ -103,23 +103,27 @@ impl Sweeper {
                     (KEYS_MAX, RECORDS_MAX),
                 );
             }
-            return Sweep::Sleep(IDLE);
+            return BackgroundStep::Sleep(IDLE);
         };
         if earliest >= time {
             // A key still exists in the millisecond of its expiry.
             let left = Duration::from_millis(earliest.0 - time.0 + 1);
             // After a longer pause, the next key need not wait for others.
             self.was_small &= left < INTERVAL;
-            return Sweep::Sleep(left.min(IDLE));
+            return BackgroundStep::Sleep(left.min(IDLE));
         }
         if std::mem::take(&mut self.was_small) {
-            return Sweep::Sleep(if store.following.refuses_writes() { IDLE } else { INTERVAL });
+            return BackgroundStep::Sleep(if store.following.refuses_writes() {
+                IDLE
+            } else {
+                INTERVAL
+            });
         }
         let since = |earlier: UnixTime| Duration::from_millis(time.0.saturating_sub(earlier.0));
         let is_recent = |searched| searched < store.time() && since(searched) < BUSY_INTERVAL;
         let log_is_busy = since(store.time()) < INTERVAL;
         if log_is_busy && self.searched.is_some_and(is_recent) {
-            return Sweep::Sleep(INTERVAL);
+            return BackgroundStep::Sleep(INTERVAL);
         }
         let mut keys = store.due.search(
             &store.slots,
@@ -133,7 +137,7 @@ impl Sweeper {
         if keys.is_empty() {
             // The key with the earliest expiry was written again. The search has corrected the
             // store's lower bound.
-            return Sweep::Sleep(INTERVAL);
+            return BackgroundStep::Sleep(INTERVAL);
         }
         // With REPLICAOF, only the source removes keys. But the log's time must advance, so that
         // readers do not see expired keys.
@@ -143,7 +147,7 @@ impl Sweeper {
         } else if store.has_cold() {
             keep_loadable(&mut keys, time, store);
             if keys.is_empty() {
-                return Sweep::Sleep(IDLE);
+                return BackgroundStep::Sleep(IDLE);
             }
         }
         let mut commands = Vec::new();
@@ -155,7 +159,7 @@ impl Sweeper {
         };
         let keys = keys.iter().take_while(fits).map(|key| &key[..]).collect();
         Command::DeleteExpired(DeleteExpired { keys }).encode(&mut commands);
-        Sweep::Ask(commands.into())
+        BackgroundStep::Ask(commands.into())
     }
 }
 
@@ -193,12 +197,12 @@ mod tests {
         let mut proposals = 0;
         for _ in 0..10_000 {
             match sweeper.next(Some(UnixTime(time)), &writer.store()) {
-                Sweep::Ask(commands) => {
+                BackgroundStep::Ask(commands) => {
                     apply(writer, time, commands);
                     proposals += 1;
                 }
-                Sweep::Sleep(INTERVAL) => {}
-                Sweep::Sleep(_) => return proposals,
+                BackgroundStep::Sleep(INTERVAL) => {}
+                BackgroundStep::Sleep(_) => return proposals,
             }
         }
         panic!("the sweeper never rests");
@@ -221,7 +225,7 @@ mod tests {
 
         apply(&mut writer, 1_052, set(b"{k}short", 5_000));
         assert!(store.overdue().is_possible(UnixTime(2_000)));
-        assert_eq!(Sweeper::default().next(None, &store), Sweep::Sleep(IDLE));
+        assert_eq!(Sweeper::default().next(None, &store), BackgroundStep::Sleep(IDLE));
         assert!(!store.overdue().is_possible(UnixTime(2_000)), "a follower raises its bounds too");
     }
 
@@ -230,12 +234,16 @@ mod tests {
         let mut sweeper = Sweeper::default();
         let mut writer = Writer::new();
         let store = writer.store();
-        assert_eq!(sweeper.next(Some(UnixTime(9)), &store), Sweep::Sleep(IDLE));
+        assert_eq!(sweeper.next(Some(UnixTime(9)), &store), BackgroundStep::Sleep(IDLE));
         apply(&mut writer, 1_000, set(b"k", 50));
-        let sleep = |millis| Sweep::Sleep(Duration::from_millis(millis));
+        let sleep = |millis| BackgroundStep::Sleep(Duration::from_millis(millis));
         assert_eq!(sweeper.next(Some(UnixTime(1_010)), &store), sleep(41));
         assert_eq!(sweeper.next(Some(UnixTime(1_050)), &store), sleep(1));
-        assert_eq!(sweeper.next(None, &store), Sweep::Sleep(IDLE), "a follower does nothing");
+        assert_eq!(
+            sweeper.next(None, &store),
+            BackgroundStep::Sleep(IDLE),
+            "a follower does nothing"
+        );
         assert_eq!(store.stats().keys, 1);
         assert_eq!(sweep(&mut sweeper, &mut writer, 1_051), 1);
         assert_eq!(
@@ -255,8 +263,8 @@ mod tests {
             apply(&mut writer, 1_000, set(key, millis));
         }
         let mut next = |time| match sweeper.next(Some(UnixTime(time)), &store) {
-            Sweep::Sleep(left) => left.as_millis(),
-            Sweep::Ask(commands) => {
+            BackgroundStep::Sleep(left) => left.as_millis(),
+            BackgroundStep::Ask(commands) => {
                 apply(&mut writer, time, commands);
                 0
             }
@@ -276,7 +284,7 @@ mod tests {
             if time <= 1_060 {
                 apply(&mut writer, time, set(&time.to_le_bytes(), 1));
             }
-            while let Sweep::Ask(commands) = sweeper.next(Some(UnixTime(time)), &store) {
+            while let BackgroundStep::Ask(commands) = sweeper.next(Some(UnixTime(time)), &store) {
                 apply(&mut writer, time, commands);
                 asked_at.push(time);
             }

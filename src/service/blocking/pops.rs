@@ -46,7 +46,7 @@ use nodesync_store::{PopAttempt, ReaderJob};
 
 use self::cold_counts::ColdCount;
 use self::remote_keys::RemoteKeys;
-pub use self::remote_keys::{Counts, Wants};
+pub use self::remote_keys::{ElementCounts, Wants};
 use self::reservations::Reservations;
 use self::returns::put_back;
 use crate::blocking::turns::{Contender, Turns};
@@ -199,7 +199,7 @@ pub struct PopWork {
 /// The effects of an answer that the node must act on.
 #[derive(Debug)]
 #[must_use = "its clients wait"]
-pub struct Served<L> {
+pub struct PopWakeups<L> {
     /// The handles of the clients to wake: they have an outcome, or have timed out.
     pub woken: Vec<L>,
     /// The number of commands with an unknown result, whose elements may be lost.
@@ -356,7 +356,7 @@ impl<L> WaitingPops<L> {
     }
 
     /// Takes the reports of other groups that watched keys have elements.
-    pub fn report_elements(&mut self, reports: Vec<(Key, Counts)>) {
+    pub fn report_elements(&mut self, reports: Vec<(Key, ElementCounts)>) {
         for (key, counts) in reports {
             if self.remote_keys.add_report(&key, counts) {
                 self.ready_keys.insert(key);

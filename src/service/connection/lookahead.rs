@@ -13,7 +13,7 @@
 use std::ops::Deref;
 
 use bytes::Bytes;
-use nodesync_protocol::{JobAfter, ReadConsistency};
+use nodesync_protocol::{JobPredecessor, ReadConsistency};
 
 use super::runs::in_flight::SendPoint;
 use super::runs::phase::SentAs;
@@ -129,7 +129,7 @@ impl<C: Deref<Target = Coalescer>> Lookahead<'_, C> {
             // Only the thread for scripts knows the proposal of a job.
             (_, Some(SentAs::Job(job))) if *plain_jobs < PLAIN_JOBS_MAX => {
                 *plain_jobs += 1;
-                self.submit(view, at, Some(JobAfter::Job(job)))
+                self.submit(view, at, Some(JobPredecessor::Job(job)))
             }
             (_, Some(SentAs::Job(_))) => self.stall(),
             (Some(batch), last) => {
@@ -140,7 +140,7 @@ impl<C: Deref<Target = Coalescer>> Lookahead<'_, C> {
             (None, Some(_)) => {
                 let latest_write = (self.coalescer)().latest_write(self.client);
                 match latest_write {
-                    Some(write) => self.submit(view, at, Some(JobAfter::Write(write))),
+                    Some(write) => self.submit(view, at, Some(JobPredecessor::Write(write))),
                     None => self.await_proposal(),
                 }
             }
@@ -170,14 +170,19 @@ impl<C: Deref<Target = Coalescer>> Lookahead<'_, C> {
         Some(Next::Ask(Request::Write(batch)))
     }
 
-    fn submit(&mut self, view: &impl NodeView, at: usize, after: Option<JobAfter>) -> Option<Next> {
+    fn submit(
+        &mut self,
+        view: &impl NodeView,
+        at: usize,
+        after: Option<JobPredecessor>,
+    ) -> Option<Next> {
         let Some(mut job) = self.connection.job_of(at) else { return self.stall() };
         let runs = &mut self.connection.runs;
         if job.consistency == ReadConsistency::Local || !scripting::is_served(view, &mut job) {
             runs.at_mut(at).put_steps_back(job.steps);
             return self.stall();
         }
-        if matches!(after, Some(JobAfter::Write(_))) {
+        if matches!(after, Some(JobPredecessor::Write(_))) {
             let writes: Vec<&[u8]> = runs.writes_in_flight().map(|run| run.unanswered()).collect();
             if writes.iter().map(|write| write.len()).sum::<usize>() <= PREDICTED_BYTES_MAX {
                 job.earlier_commands = writes.concat();

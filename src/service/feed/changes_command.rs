@@ -8,20 +8,20 @@ use nodesync_base::clock::Now;
 use nodesync_base::types::glob::Glob;
 use nodesync_base::types::{Database, GroupId, Index};
 use nodesync_commands::Event;
-use nodesync_protocol::{Position, Reply};
+use nodesync_protocol::{FeedPosition, Reply};
 use nodesync_store::Change;
 
 use super::commands::ReplayCommands;
-use super::{Compacted, Page};
+use super::{Compacted, FeedPage};
 use crate::pubsub::subscriptions::matches;
 
 /// The arguments and the position of a CHANGES command that has not replied yet.
 #[derive(Debug)]
-pub struct Following {
+pub struct ChangesCursor {
     /// The database whose changes the client sees.
     pub database: Database,
     /// The position to continue from. `None` for the present one.
-    pub since: Option<Position>,
+    pub since: Option<FeedPosition>,
     /// The number of changes to look through at a time.
     pub count: usize,
     /// The glob that keys must match.
@@ -36,7 +36,7 @@ pub struct Following {
 
 /// The result of giving a page to a CHANGES command.
 #[derive(Debug)]
-pub enum Followed {
+pub enum ChangesProgress {
     /// The client's reply.
     Done(Reply),
     /// There were changes, but none for this client: read the next page at once.
@@ -45,35 +45,39 @@ pub enum Followed {
     Nothing,
 }
 
-impl Following {
+impl ChangesCursor {
     /// Advances over the next page, and builds the reply if one is due.
-    pub fn take(&mut self, now: Now, page: Result<Page, Compacted>) -> Followed {
-        let Page { next, changes } = match page {
+    pub fn take(&mut self, now: Now, page: Result<FeedPage, Compacted>) -> ChangesProgress {
+        let FeedPage { next, changes } = match page {
             Ok(page) => page,
             Err(Compacted { oldest }) => {
-                return Followed::Done(Reply::error(format!("COMPACTED {oldest}")));
+                return ChangesProgress::Done(Reply::error(format!("COMPACTED {oldest}")));
             }
         };
         let (position, told) = self.select(next, &changes);
         self.since = Some(position);
         if told.is_empty() && now < self.deadline {
-            return if changes.is_empty() { Followed::Nothing } else { Followed::More };
+            return if changes.is_empty() {
+                ChangesProgress::Nothing
+            } else {
+                ChangesProgress::More
+            };
         }
         let position = match self.in_commands {
             true => Reply::text(position.to_string()),
             false => Reply::Integer(next as i64),
         };
-        Followed::Done(Reply::Array(vec![position, Reply::Array(told)]))
+        ChangesProgress::Done(Reply::Array(vec![position, Reply::Array(told)]))
     }
 
     /// The replies for those changes up to `next` that the client wants, and the position after
     /// them.
-    pub fn select(&self, next: Index, changes: &[Change]) -> (Position, Vec<Reply>) {
+    pub fn select(&self, next: Index, changes: &[Change]) -> (FeedPosition, Vec<Reply>) {
         if self.in_commands {
             return self.commands(next, changes);
         }
         let wanted = changes.iter().filter(|change| self.wants(change));
-        (Position::behind(next), wanted.map(|change| reply(change, self.group)).collect())
+        (FeedPosition::behind(next), wanted.map(|change| reply(change, self.group)).collect())
     }
 
     /// True if no command can replay this change for the client: it flushes only some slots.
@@ -101,7 +105,7 @@ impl Following {
 
     /// The changes up to `next` as `[index, event, key, commands]`, and the position after them.
     /// Stops early, perhaps within an entry, when the reply is full.
-    fn commands(&self, next: Index, changes: &[Change]) -> (Position, Vec<Reply>) {
+    fn commands(&self, next: Index, changes: &[Change]) -> (FeedPosition, Vec<Reply>) {
         let (mut commands, mut told) = (ReplayCommands::default(), Vec::new());
         let since = self.since.unwrap_or_default();
         // The last complete entry, and the number of changes up to its end.
@@ -112,7 +116,7 @@ impl Following {
             {
                 (index, before) = (last.index, number);
             }
-            let position = |at| Position { index, changes: number - before, at };
+            let position = |at| FeedPosition { index, changes: number - before, at };
             if commands.is_full() {
                 return (position(0), told);
             }
@@ -127,7 +131,7 @@ impl Following {
                 return (position(at), told);
             }
         }
-        (Position::behind(next), told)
+        (FeedPosition::behind(next), told)
     }
 }
 

@@ -19,7 +19,7 @@ use nodesync_lua::{first_luau_line, first_server_line};
 use nodesync_protocol::{Renames, Reply};
 use nodesync_store::Change;
 
-use super::Page;
+use super::FeedPage;
 use super::commands::{PART_BYTES, ReplayCommands, is_built_partly};
 use super::replicas::Checkpoint;
 
@@ -102,7 +102,7 @@ impl ReplicaStream {
     }
 
     /// Takes the next page, once [`ReplicaStream::needs_page`] is true.
-    pub fn take_page(&mut self, page: Page) {
+    pub fn take_page(&mut self, page: FeedPage) {
         (self.page, self.page_end) = (page.changes.into(), page.next);
     }
 
@@ -424,7 +424,7 @@ mod tests {
     fn replicas_and_readers_of_values_each_keep_half_of_the_feed() {
         let entries = Vec::from_iter((0..2_000).map(|bit| format!("SETBIT a {} 1", 80_000 + bit)));
         let feed = limited_feed_of(100_000, &Vec::from_iter(entries.iter().map(String::as_str)));
-        let bytes = |page: Page| page.changes.iter().map(Change::bytes).sum::<usize>();
+        let bytes = |page: FeedPage| page.changes.iter().map(Change::bytes).sum::<usize>();
         let whole = feed.page(Some(feed.oldest()), usize::MAX).unwrap();
         assert!(whole.changes.iter().all(|change| change.text().is_some()));
         assert_eq!(whole.changes.len(), 4, "a fifth value of 10 KB would exceed the half");

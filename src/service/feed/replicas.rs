@@ -79,7 +79,7 @@ pub struct ReplicaLink {
 
 /// An event to write to the node's log file.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum ReplicaNews {
+pub enum ReplicaEvent {
     /// A full copy begins.
     Copied,
     /// A stream continues.
@@ -106,7 +106,7 @@ pub struct RedisReplicas {
     /// The pause after a full copy that the node has failed to write.
     back_off: Option<BackOff>,
     unloaded: Option<UnloadedCopies>,
-    news: Option<ReplicaNews>,
+    news: Option<ReplicaEvent>,
 }
 
 /// No full copy in this RDB format is tried before a time, because the latest one has failed.
@@ -187,7 +187,7 @@ impl RedisReplicas {
     }
 
     /// The event of the latest call, if it had one.
-    pub fn take_news(&mut self) -> Option<ReplicaNews> {
+    pub fn take_news(&mut self) -> Option<ReplicaEvent> {
         self.news.take()
     }
 
@@ -235,8 +235,8 @@ impl RedisReplicas {
         let is_of_tool = asked.tool.is_some();
         if !is_of_tool {
             let (count, news) = match resumes {
-                Some(_) => (&mut self.resumptions, ReplicaNews::Resumed),
-                None => (&mut self.full_copies, ReplicaNews::Copied),
+                Some(_) => (&mut self.resumptions, ReplicaEvent::Resumed),
+                None => (&mut self.full_copies, ReplicaEvent::Copied),
             };
             *count += 1;
             (self.error, self.news) = (None, Some(news));
@@ -344,7 +344,7 @@ impl RedisReplicas {
             Some(doublings) => (UNLOADED_PAUSE * (1 << doublings.min(10))).min(BACK_OFF_MAX),
         };
         let unloaded = UnloadedCopies { port, count: earlier + 1, retry_at: now + pause };
-        self.news = unloaded.reason().map(ReplicaNews::Failed);
+        self.news = unloaded.reason().map(ReplicaEvent::Failed);
         self.unloaded = Some(unloaded);
     }
 
@@ -353,7 +353,7 @@ impl RedisReplicas {
     pub(crate) fn fail(&mut self, id: Option<HistoryId>, now: Now, reason: &str) {
         self.histories.retain(|own, _| Some(*own) != id);
         self.error = Some((now, reason.into()));
-        self.news = Some(ReplicaNews::Failed(reason.into()));
+        self.news = Some(ReplicaEvent::Failed(reason.into()));
     }
 
     /// Notes that a full copy in this format has failed, after an attempt of this length.

@@ -6,7 +6,7 @@ use nodesync_base::types::glob::Glob;
 use nodesync_base::types::{Database, UnixTime, Value};
 use nodesync_base::values::{Collection, Entry, Kind};
 use nodesync_commands::{Edit, End, Pop};
-use nodesync_protocol::{Position, Reply};
+use nodesync_protocol::{FeedPosition, Reply};
 
 use super::*;
 
@@ -34,7 +34,7 @@ fn pages_follow_each_other_without_a_gap_or_a_repeat_and_part_no_entry() {
     assert_eq!(page(&feed, 13, usize::MAX), Ok((15, vec![14])));
     assert_eq!(page(&feed, 15, 1), Ok((15, vec![])));
     assert_eq!(page(&feed, 20, 1), Ok((20, vec![])), "this node is behind another one");
-    assert_eq!(feed.page(None, 1), Ok(Page { next: 15, changes: vec![] }));
+    assert_eq!(feed.page(None, 1), Ok(FeedPage { next: 15, changes: vec![] }));
     assert_eq!(page(&feed, 9, 1), Err(Compacted { oldest: 10 }));
 }
 
@@ -56,9 +56,9 @@ fn old_entries_go_as_a_whole_and_a_snapshot_begins_anew() {
     assert_eq!(page(&feed, 50, 9), Ok((50, vec![])));
 }
 
-fn following(pattern: Option<Glob>, in_commands: bool) -> Following {
-    let since = Some(Position::default());
-    Following {
+fn following(pattern: Option<Glob>, in_commands: bool) -> ChangesCursor {
+    let since = Some(FeedPosition::default());
+    ChangesCursor {
         database: Database::ZERO,
         since,
         count: 1,
@@ -69,7 +69,7 @@ fn following(pattern: Option<Glob>, in_commands: bool) -> Following {
     }
 }
 
-fn look(client: &mut Following, feed: &Feed, now: Now) -> Followed {
+fn look(client: &mut ChangesCursor, feed: &Feed, now: Now) -> ChangesProgress {
     client.take(now, feed.page(client.since.map(|since| since.index), client.count))
 }
 
@@ -80,12 +80,12 @@ fn a_client_waits_for_the_keys_that_it_wants() {
     let pattern = Some(Glob::new(b"k*"));
     let mut client = following(pattern, false);
     let mut look = |feed: &Feed, now| look(&mut client, feed, Now(now));
-    assert!(matches!(look(&feed, 0), Followed::More));
-    assert!(matches!(look(&feed, 0), Followed::Nothing));
-    let Followed::Done(Reply::Array(empty)) = look(&feed, 5) else { panic!("too long") };
+    assert!(matches!(look(&feed, 0), ChangesProgress::More));
+    assert!(matches!(look(&feed, 0), ChangesProgress::Nothing));
+    let ChangesProgress::Done(Reply::Array(empty)) = look(&feed, 5) else { panic!("too long") };
     assert_eq!(empty, [Reply::Integer(1), Reply::Array(vec![])]);
     feed.add(2, &[change(2, "key")]);
-    let Followed::Done(Reply::Array(items)) = look(&feed, 0) else { panic!("no change") };
+    let ChangesProgress::Done(Reply::Array(items)) = look(&feed, 0) else { panic!("no change") };
     let key = Reply::Bulk(Value::from(*b"key"));
     let change = [Reply::Integer(2), Reply::text("set"), key.clone(), key, Reply::Null];
     assert_eq!(items, [Reply::Integer(2), Reply::Array(vec![Reply::Array(change.into())])]);
@@ -116,10 +116,10 @@ fn changes_are_told_in_commands_and_a_long_one_in_parts() {
             Change { value: set.share_object(), deadline, ..renamed },
         ],
     );
-    let mut client = Following { count: 10, ..following(None, true) };
+    let mut client = ChangesCursor { count: 10, ..following(None, true) };
     let mut parts = Vec::new();
-    while client.since != Some(Position::behind(2)) {
-        let Followed::Done(Reply::Array(items)) = look(&mut client, &feed, Now(0)) else {
+    while client.since != Some(FeedPosition::behind(2)) {
+        let ChangesProgress::Done(Reply::Array(items)) = look(&mut client, &feed, Now(0)) else {
             panic!("there is more")
         };
         let [Reply::Text(position), Reply::Array(changes)] = &items[..] else { panic!() };

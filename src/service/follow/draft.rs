@@ -12,7 +12,7 @@ use nodesync_commands::rdb::{Content, Item, Key, LeftOut};
 use nodesync_commands::table::excerpt;
 use nodesync_commands::{Command, Edit, FlushAll, Restore, Set, StreamEdit, StreamStep, When};
 use nodesync_protocol::psync::{self, Unit};
-use nodesync_protocol::{LibraryStep, Translated, Translator};
+use nodesync_protocol::{LibraryStep, ReplicationTranslator, TranslatedCommand};
 
 use super::libraries;
 
@@ -21,7 +21,7 @@ const LONG_COMMAND_WEIGHT: usize = 64;
 
 /// Operations that are not proposed yet.
 pub struct DraftBatch {
-    translator: Translator,
+    translator: ReplicationTranslator,
     commands: Vec<u8>,
     libraries: Vec<LibraryChange>,
     /// The number of commands, weighted by how long they may take.
@@ -31,7 +31,7 @@ pub struct DraftBatch {
 }
 
 impl DraftBatch {
-    pub fn new(translator: Translator) -> DraftBatch {
+    pub fn new(translator: ReplicationTranslator) -> DraftBatch {
         let (commands, libraries, weight, is_in_value) = Default::default();
         DraftBatch { translator, commands, libraries, weight, is_in_value }
     }
@@ -96,9 +96,11 @@ impl DraftBatch {
             format!("cannot do '{}' in database {}: {reason}", words.join(" "), command.database)
         })?;
         match translated {
-            Translated::Encoded { may_take_long: true } => self.weight += LONG_COMMAND_WEIGHT,
-            Translated::Encoded { may_take_long: false } => self.weight += 1,
-            Translated::Library(step) => self.add_library(&step)?,
+            TranslatedCommand::Encoded { may_take_long: true } => {
+                self.weight += LONG_COMMAND_WEIGHT
+            }
+            TranslatedCommand::Encoded { may_take_long: false } => self.weight += 1,
+            TranslatedCommand::Library(step) => self.add_library(&step)?,
         }
         self.check_len()
     }

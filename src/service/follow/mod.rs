@@ -36,7 +36,7 @@ use nodesync_base::types::{
 use nodesync_commands::rdb::Item;
 use nodesync_commands::{FollowStep, SourceBatch};
 use nodesync_protocol::psync::{CommandStream, Position, Resync};
-use nodesync_protocol::{Translator, original_name};
+use nodesync_protocol::{ReplicationTranslator, original_name};
 use nodesync_store::Store;
 
 use self::draft::DraftBatch;
@@ -58,7 +58,7 @@ const LONG_BATCH_BYTES: usize = 1 << 20;
 
 /// The action that a [`Follower`] needs from the node next.
 #[derive(Debug, PartialEq, Eq)]
-pub enum Need {
+pub enum FollowerAction {
     /// Propose these commands, and pass the answer to [`Follower::answered`].
     Propose(Bytes),
     /// Call again after this time.
@@ -118,7 +118,7 @@ enum LinkState {
 
 impl Follower {
     /// The follower of a node that has become the leader.
-    pub fn new(translator: Translator) -> Follower {
+    pub fn new(translator: ReplicationTranslator) -> Follower {
         Follower {
             link: None,
             stage: LinkState::Disconnected { pause: None },
@@ -132,41 +132,41 @@ impl Follower {
     }
 
     /// The next action. `clock` is the node's wall clock.
-    pub fn next(&mut self, store: &Store, clock: UnixTime) -> Need {
+    pub fn next(&mut self, store: &Store, clock: UnixTime) -> FollowerAction {
         let Some(source) = store.following.source().filter(|source| source.needs_link()) else {
-            return Need::End;
+            return FollowerAction::End;
         };
         if let Some(pause) = self.retry_pause.take() {
-            return Need::Pause(pause);
+            return FollowerAction::Pause(pause);
         }
         // REPLICAOF has named another source, or the claim of a former leader has come late.
         if self.link != Some(source.link) {
             self.give_up_link();
-            return Need::Propose(encoded(FollowStep::Claim));
+            return FollowerAction::Propose(encoded(FollowStep::Claim));
         }
         if self.proposals.is_empty() {
             self.read_stream(clock);
         }
         if let Some(commands) = self.proposals.front() {
-            return Need::Propose(commands.clone());
+            return FollowerAction::Propose(commands.clone());
         }
         if let LinkState::Disconnected { pause } = &mut self.stage
             && let Some(pause) = pause.take()
         {
-            return Need::Pause(pause);
+            return FollowerAction::Pause(pause);
         }
         match (&self.stage, &self.progress) {
             (LinkState::Streaming { stream, .. }, &Progress::Streaming { offset: applied, .. }) => {
-                Need::Bytes { applied, may_wait: stream.offset() == applied }
+                FollowerAction::Bytes { applied, may_wait: stream.offset() == applied }
             }
-            (LinkState::Copying { .. }, _) => Need::Item,
+            (LinkState::Copying { .. }, _) => FollowerAction::Item,
             _ => {
                 self.progress = source.progress.clone();
                 let from = match self.progress.clone() {
                     Progress::Streaming { id, offset, .. } => Some(Position { id, offset }),
                     Progress::Nothing | Progress::Copying { .. } | Progress::Own => None,
                 };
-                Need::Connect { from }
+                FollowerAction::Connect { from }
             }
         }
     }
@@ -181,7 +181,7 @@ impl Follower {
         REQUEST_COPIES * (arriving + self.draft.bytes() + proposed)
     }
 
-    /// Takes the answer to [`Need::Propose`].
+    /// Takes the answer to [`FollowerAction::Propose`].
     pub fn answered(&mut self, answer: &Answer) {
         let outcome = match answer {
             Answer::Outcomes(outcomes, _) => outcomes.first().cloned(),
@@ -213,7 +213,7 @@ impl Follower {
         }
     }
 
-    /// Takes the source's answer to the PSYNC of [`Need::Connect`].
+    /// Takes the source's answer to the PSYNC of [`FollowerAction::Connect`].
     pub fn connected(&mut self, resync: Resync) {
         match (resync, &self.progress) {
             (Resync::Partial(position), &Progress::Streaming { database, .. }) => {
@@ -226,7 +226,7 @@ impl Follower {
         }
     }
 
-    /// Takes an item for [`Need::Item`]; `None` at the end of the copy.
+    /// Takes an item for [`FollowerAction::Item`]; `None` at the end of the copy.
     pub fn take_item(&mut self, item: Option<Item>, clock: UnixTime) {
         // Keep the former data until the first item arrives: the source may take minutes to begin.
         if let LinkState::Copying { items: items @ None, .. } = &mut self.stage {
@@ -251,7 +251,7 @@ impl Follower {
         }
     }
 
-    /// Takes bytes for [`Need::Bytes`]. An empty slice means that no more have arrived.
+    /// Takes bytes for [`FollowerAction::Bytes`]. An empty slice means that no more have arrived.
     pub fn take_bytes(&mut self, bytes: &[u8]) {
         let LinkState::Streaming { id, stream } = &mut self.stage else { return };
         if !bytes.is_empty() {

@@ -153,14 +153,14 @@ pub struct RoutedCommand {
     /// True if the command publishes Pub/Sub messages.
     pub has_messages: bool,
     /// The groups that the command must reach.
-    pub target: Target,
+    pub target: RouteTarget,
     /// Whether the owner may encode the reply itself.
     pub rendering: Rendering,
 }
 
 /// The groups that a command must reach.
 #[derive(Debug)]
-pub enum Target {
+pub enum RouteTarget {
     /// The owners of the command's keys. A command without keys stays in this group.
     Keys {
         /// The slot of the first key, if there is a key.
@@ -192,7 +192,7 @@ impl RoutedCommand {
             is_write,
             is_long_read: !is_write && command.may_take_long(),
             has_messages: command.has_messages(),
-            target: Target::of(command),
+            target: RouteTarget::of(command),
             rendering: Rendering::AtCaller,
         }
     }
@@ -200,11 +200,11 @@ impl RoutedCommand {
     /// Gives each command that has an outcome its rendering. Its outcome may then be `Remote`.
     pub fn set_renderings(commands: &mut [RoutedCommand], all: impl Iterator<Item = Rendering>) {
         let answered =
-            commands.iter_mut().filter(|command| !matches!(command.target, Target::Merge));
+            commands.iter_mut().filter(|command| !matches!(command.target, RouteTarget::Merge));
         for (command, rendering) in answered.zip(all) {
             // A command with another target gets no rendering: this node joins its outcomes from
             // several groups.
-            if matches!(command.target, Target::Keys { .. }) {
+            if matches!(command.target, RouteTarget::Keys { .. }) {
                 command.rendering = rendering;
             }
         }
@@ -223,7 +223,7 @@ impl RoutedCommand {
             let (_, command) = command.without_database();
             matches!(command, Command::DbSize(_) | Command::Keys(_) | Command::Scan(_))
         };
-        if let Target::Slots(slots, _) = &mut self.target
+        if let RouteTarget::Slots(slots, _) = &mut self.target
             && with_bytes(&self.bytes).all(is_listing)
         {
             *slots = slots.and(own);
@@ -254,48 +254,50 @@ pub fn with_bytes(batch: &[u8]) -> impl Iterator<Item = (Command<'_>, &[u8])> {
     })
 }
 
-impl Target {
-    fn of(command: &Command<'_>) -> Target {
+impl RouteTarget {
+    fn of(command: &Command<'_>) -> RouteTarget {
         match command.scope() {
-            Scope::NamedKeys | Scope::AllKeys(AllKeysKind::Indivisible) => Target::of_keys(command),
-            Scope::AllKeys(AllKeysKind::Listing) => Target::of_listing(command),
-            Scope::AllKeys(AllKeysKind::Flush) => Target::all_slots(Outcome::Done),
-            Scope::Metadata => Target::MetadataGroup,
-            Scope::Envelope(_) if let Command::Group(group) = command => {
-                Target::of_step(&group.step)
+            Scope::NamedKeys | Scope::AllKeys(AllKeysKind::Indivisible) => {
+                RouteTarget::of_keys(command)
             }
-            Scope::Envelope(_) | Scope::Cleanup | Scope::Control => Target::of_keys(command),
-            Scope::Preamble => Target::Merge,
+            Scope::AllKeys(AllKeysKind::Listing) => RouteTarget::of_listing(command),
+            Scope::AllKeys(AllKeysKind::Flush) => RouteTarget::all_slots(Outcome::Done),
+            Scope::Metadata => RouteTarget::MetadataGroup,
+            Scope::Envelope(_) if let Command::Group(group) = command => {
+                RouteTarget::of_step(&group.step)
+            }
+            Scope::Envelope(_) | Scope::Cleanup | Scope::Control => RouteTarget::of_keys(command),
+            Scope::Preamble => RouteTarget::Merge,
         }
     }
 
-    fn of_listing(command: &Command<'_>) -> Target {
+    fn of_listing(command: &Command<'_>) -> RouteTarget {
         match command.without_database().1 {
-            Command::DbSize(_) => Target::all_slots(Outcome::Integer(0)),
-            Command::Keys(_) => Target::all_slots(Outcome::Names(Vec::new())),
-            Command::RandomKey(_) => Target::all_slots(Outcome::Nil),
+            Command::DbSize(_) => RouteTarget::all_slots(Outcome::Integer(0)),
+            Command::Keys(_) => RouteTarget::all_slots(Outcome::Names(Vec::new())),
+            Command::RandomKey(_) => RouteTarget::all_slots(Outcome::Nil),
             Command::KeyRange(range) => {
-                Target::Slots(slots_of_range(range), Outcome::All(Vec::new()))
+                RouteTarget::Slots(slots_of_range(range), Outcome::All(Vec::new()))
             }
             Command::Scan(Scan { cursor, .. }) => {
                 let first = u16::try_from(*cursor).ok();
                 let rest = first.and_then(|first| SlotRange::new(first, SlotRange::ALL.last));
                 let slots = rest.map(SlotSet::of).unwrap_or_default();
-                Target::Slots(slots, Outcome::Page(0, Vec::new()))
+                RouteTarget::Slots(slots, Outcome::Page(0, Vec::new()))
             }
             other => unreachable!("{other:?} is no listing"),
         }
     }
 
-    fn of_step(step: &GroupStep) -> Target {
+    fn of_step(step: &GroupStep) -> RouteTarget {
         match *step {
-            GroupStep::Order(order) => Target::Slots(SlotSet::of(order.slots), Outcome::Done),
-            GroupStep::Leave(group) => Target::Leaver(group),
-            _ => Target::all_slots(Outcome::Done),
+            GroupStep::Order(order) => RouteTarget::Slots(SlotSet::of(order.slots), Outcome::Done),
+            GroupStep::Leave(group) => RouteTarget::Leaver(group),
+            _ => RouteTarget::all_slots(Outcome::Done),
         }
     }
 
-    fn of_keys(command: &Command<'_>) -> Target {
+    fn of_keys(command: &Command<'_>) -> RouteTarget {
         let mut first_slot = None;
         let mut other_slots = Vec::new();
         command.for_each_key(&mut |key| {
@@ -305,10 +307,10 @@ impl Target {
             }
         });
         let concerns_all_keys = command.concerns_all_keys();
-        Target::Keys { first_slot, other_slots, concerns_all_keys }
+        RouteTarget::Keys { first_slot, other_slots, concerns_all_keys }
     }
 
-    fn all_slots(outcome: Outcome) -> Target {
-        Target::Slots(SlotSet::of(SlotRange::ALL), outcome)
+    fn all_slots(outcome: Outcome) -> RouteTarget {
+        RouteTarget::Slots(SlotSet::of(SlotRange::ALL), outcome)
     }
 }

@@ -4,7 +4,7 @@
 use nodesync_base::codec::Reader;
 use nodesync_base::types::glob::Glob;
 use nodesync_base::types::{Database, Publication, TopicKind, Value};
-use nodesync_protocol::{EventClasses, Listening};
+use nodesync_protocol::{EventClasses, SubscriptionChange};
 use nodesync_store::Change;
 
 /// The prefixes of all channels of notifications.
@@ -12,17 +12,17 @@ const PREFIXES: [&[u8]; 2] = [b"__key", b"__subkey"];
 
 /// The topics in a change of subscriptions that may need the notifications of other Raft groups, if
 /// there are any.
-pub fn keyspace_topics(listening: &Listening) -> Option<Listening> {
+pub fn keyspace_topics(listening: &SubscriptionChange) -> Option<SubscriptionChange> {
     let may_match = |(kind, name): &&(TopicKind, Value)| is_keyspace_topic(*kind, name);
     // A slot-aware client subscribes at each group itself.
     if listening.begins && (listening.is_sentinel_only || listening.is_slot_aware) {
         return None;
     }
     let topics: Vec<_> = listening.topics.iter().filter(may_match).cloned().collect();
-    (!topics.is_empty()).then(|| Listening {
+    (!topics.is_empty()).then(|| SubscriptionChange {
         begins: listening.begins,
         topics,
-        ..Listening::default()
+        ..SubscriptionChange::default()
     })
 }
 

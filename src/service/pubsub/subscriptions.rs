@@ -4,7 +4,7 @@
 //! A message goes to all nodes over the links between them, not through the log. It may be lost,
 //! but must come at most once, and the messages of one publisher must come in order. After a link
 //! has reconnected, a thread may still read its old stream. So [`Relayed`] numbers the messages,
-//! and [`Heard`] drops those that come late.
+//! and [`DuplicateFilter`] drops those that come late.
 
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
@@ -15,7 +15,7 @@ use nodesync_base::types::patterns::Patterns;
 use nodesync_base::types::{
     CompactMap, NodeId, Publication, Relayed, TopicKind, Value, tree_bytes,
 };
-use nodesync_protocol::{Listening, Push, Reply};
+use nodesync_protocol::{Push, Reply, SubscriptionChange};
 
 use crate::forwarding::forwarded::SubscribersQuery;
 use crate::pubsub::notifications::is_keyspace_topic;
@@ -125,7 +125,7 @@ fn topic_bytes<L>(kind: TopicKind, name: &[u8]) -> usize {
 impl<L: Clone> Subscriptions<L> {
     /// Changes the subscriptions of a client, whose handle is `listener`. Returns the memory that
     /// the added or removed subscriptions take if no other client shares their topics.
-    pub fn change(&mut self, client: u64, listener: &L, listening: &Listening) -> usize {
+    pub fn change(&mut self, client: u64, listener: &L, listening: &SubscriptionChange) -> usize {
         let mut bytes = 0;
         self.retained.follow(|| {
             for &(kind, ref name) in &listening.topics {
@@ -246,9 +246,9 @@ pub fn matches(glob: &Glob, name: &[u8]) -> bool {
 /// Drops late and repeated messages from other nodes, by the boot and the number of each node's
 /// latest message.
 #[derive(Debug, Default)]
-pub struct Heard(BTreeMap<NodeId, (u64, u64)>);
+pub struct DuplicateFilter(BTreeMap<NodeId, (u64, u64)>);
 
-impl Heard {
+impl DuplicateFilter {
     /// True if `relayed` is newer than all messages from this node so far. The caller drops any
     /// other message: it is a duplicate, or a later message has already been delivered.
     pub fn is_news(&mut self, from: NodeId, relayed: &Relayed) -> bool {
@@ -268,9 +268,13 @@ mod tests {
     const PATTERN: TopicKind = TopicKind::Pattern;
     const SHARD: TopicKind = TopicKind::Shard;
 
-    fn listening(begins: bool, topics: &[(TopicKind, &str)]) -> Listening {
+    fn listening(begins: bool, topics: &[(TopicKind, &str)]) -> SubscriptionChange {
         let topic = |(kind, name): &(TopicKind, &str)| (*kind, Value::from(name.as_bytes()));
-        Listening { begins, topics: topics.iter().map(topic).collect(), ..Listening::default() }
+        SubscriptionChange {
+            begins,
+            topics: topics.iter().map(topic).collect(),
+            ..SubscriptionChange::default()
+        }
     }
 
     /// The clients that get a message on `channel`, once for each message.
@@ -315,7 +319,7 @@ mod tests {
             let publication = Publication { is_sharded: false, channel, message };
             Relayed { boot, number, publication }
         };
-        let (mut heard, node) = (Heard::default(), NodeId(1));
+        let (mut heard, node) = (DuplicateFilter::default(), NodeId(1));
         assert!(heard.is_news(node, &publication(7, 1)) && heard.is_news(node, &publication(7, 3)));
         for late in [publication(7, 2), publication(7, 3), publication(6, 9)] {
             assert!(!heard.is_news(node, &late), "{late:?}");

@@ -12,9 +12,9 @@ use crate::shell::outside::ApplyWork;
 
 /// The entries and the requests for snapshots that wait, in the order of the log.
 #[derive(Default)]
-pub struct HeldWork(VecDeque<ApplyWork>);
+pub struct BlockedApplyQueue(VecDeque<ApplyWork>);
 
-impl HeldWork {
+impl BlockedApplyQueue {
     /// Returns `work` if it can be done now. Queues it if it must wait for an entry that cannot be
     /// applied.
     #[inline]

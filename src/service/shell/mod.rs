@@ -117,7 +117,7 @@ pub struct Shell {
 
 /// Stamped eventual writes that must be put into the store's overlay.
 #[derive(Debug)]
-pub struct Taken {
+pub struct StampedWrites {
     /// The writes, stamped.
     pub writes: Writes,
     /// The node that stamped them.
@@ -132,18 +132,18 @@ pub struct Taken {
 #[must_use = "it holds clients' answers"]
 pub struct AfterStep {
     /// Writes for the overlay.
-    pub taken: Vec<Taken>,
+    pub taken: Vec<StampedWrites>,
     /// Answers that are ready.
     pub answers: Answers,
     /// Events for the node's log file.
     pub events: Vec<Event>,
     /// Set if the node must stop.
-    pub failure: Option<Failure>,
+    pub failure: Option<FatalError>,
 }
 
 /// The reason why a node must stop.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Failure {
+pub enum FatalError {
     /// An invariant of the replica is broken.
     Broken(String),
     /// The data directory must not be used as it is.
@@ -162,7 +162,7 @@ impl AfterStep {
     /// Writes stamped writes into the overlay, calls `written` with them, then delivers all
     /// answers.
     pub fn complete(mut self, store: &Store, written: impl Fn(&[Write])) {
-        for Taken { writes, by, reply_to } in self.taken {
+        for StampedWrites { writes, by, reply_to } in self.taken {
             let existed = store.overlays().put(&writes);
             written(&writes);
             if let Some(reply_to) = reply_to {
@@ -552,19 +552,19 @@ impl Shell {
     }
 
     /// The reason why the effects of this turn must not leave the shell, if there is one.
-    fn failure(&mut self) -> Option<Failure> {
+    fn failure(&mut self) -> Option<FatalError> {
         if let Some(broken) = self.effects.fatal.take() {
-            return Some(Failure::Broken(broken));
+            return Some(FatalError::Broken(broken));
         }
         if let Some(unusable) = self.effects.unusable.take() {
-            return Some(Failure::Unusable(unusable));
+            return Some(FatalError::Unusable(unusable));
         }
         // A Restore needs its snapshot. Without it, later entries would be applied to a state that
         // lacks earlier ones.
         let arrived = self.arrived.as_ref().map(|snapshot| snapshot.meta());
         self.effects.apply.iter().find_map(|work| match work {
             Apply::Restore(meta) if arrived != Some(*meta) => {
-                Some(Failure::Broken(format!("{meta:?} is to be restored from {arrived:?}")))
+                Some(FatalError::Broken(format!("{meta:?} is to be restored from {arrived:?}")))
             }
             _ => None,
         })
@@ -586,10 +586,10 @@ impl Shell {
             let by = writes.first().and_then(|write| replica.origin(write.version()));
             // Even if the client has left: the writes are stamped, so the overlay must have them.
             let reply_to = waiting.remove(&RequestHandle::Stamp(id));
-            after.taken.push(Taken { writes, by, reply_to });
+            after.taken.push(StampedWrites { writes, by, reply_to });
         }
         for writes in effects.spread.drain(..) {
-            after.taken.push(Taken { writes, by: None, reply_to: None });
+            after.taken.push(StampedWrites { writes, by: None, reply_to: None });
         }
         let writes = effects.refuse.drain(..).map(|(id, why)| (RequestHandle::Write(id), why));
         let stamps =

@@ -46,7 +46,7 @@ fn shell() -> Shell {
 }
 
 /// One turn in which the election alarm rings: the number of effects, and the failure.
-fn ring(shell: &mut Shell) -> (usize, Option<Failure>) {
+fn ring(shell: &mut Shell) -> (usize, Option<FatalError>) {
     let (mut left, mut after) = (Left::default(), AfterStep::default());
     shell.begin_turn();
     shell.step(LONG, Input::Alarm(Alarm::Heartbeat));
@@ -61,7 +61,7 @@ fn nothing_leaves_a_replica_whose_invariant_is_broken() {
     let mut shell = shell();
     shell.effects.fatal = Some("two and two are five".into());
     let (left, failure) = ring(&mut shell);
-    assert_eq!((left, failure), (0, Some(Failure::Broken("two and two are five".into()))));
+    assert_eq!((left, failure), (0, Some(FatalError::Broken("two and two are five".into()))));
     assert_eq!(ring(&mut shell).0, 0, "nor in any later turn");
 }
 
@@ -73,7 +73,7 @@ fn nothing_leaves_after_a_turn_that_did_not_end() {
     // The panic ends the thread, but its lock is free again.
     assert!(shell.pull(LONG, NodeId(1), 1).is_none());
     let (left, failure) = ring(&mut shell);
-    assert!(left == 0 && matches!(failure, Some(Failure::Broken(_))), "{left}, {failure:?}");
+    assert!(left == 0 && matches!(failure, Some(FatalError::Broken(_))), "{left}, {failure:?}");
     assert_eq!(ring(&mut shell), (0, None), "nor in any later turn; it is reported once");
 }
 

@@ -18,7 +18,7 @@ fn keys(names: &str) -> Vec<Key> {
 }
 
 /// Records each message and its receivers.
-fn hear(said: &mut Vec<String>) -> impl FnMut(Stale, Vec<u64>) {
+fn hear(said: &mut Vec<String>) -> impl FnMut(InvalidatedKeys, Vec<u64>) {
     |stale, ways| {
         let names = |keys: Vec<Key>| {
             let names = keys.iter().map(|key| String::from_utf8_lossy(key).into_owned());

@@ -133,7 +133,7 @@ impl<'a> Talkers<'a> {
     fn hang_up_talker(&mut self, at: usize) {
         let Talker { node, connection, driver, .. } = &mut self.audience.talkers[at];
         if let (Some(driver), Some(process)) = (driver.take(), &mut self.nodes[*node].process) {
-            process.subscriptions.change(*connection, &at, &driver.last_listening());
+            process.subscriptions.change(*connection, &at, &driver.unsubscribe_all_change());
         }
     }
 

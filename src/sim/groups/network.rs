@@ -75,8 +75,8 @@ impl CallNetwork {
     }
 
     /// The caller of a link.
-    pub fn caller(&self, way: usize) -> Address {
-        self.all[way].ends[0].0
+    pub fn caller(&self, link_id: usize) -> Address {
+        self.all[link_id].ends[0].0
     }
 
     /// The messages under way, in the order of their arrival.
@@ -92,19 +92,20 @@ impl CallNetwork {
     /// The open links over which a group is called.
     pub fn links_to(&self, group: usize) -> Vec<usize> {
         let open = self.open.iter().filter(|((_, callee), _)| callee.group == group);
-        open.map(|(_, way)| *way).collect()
+        open.map(|(_, link_id)| *link_id).collect()
     }
 
     /// The open links with an end in a group.
     pub fn links_of(&self, group: usize) -> Vec<usize> {
-        let is_concerned = |way: &usize| self.all[*way].ends.iter().any(|end| end.0.group == group);
+        let is_concerned =
+            |link_id: &usize| self.all[*link_id].ends.iter().any(|end| end.0.group == group);
         self.open.values().copied().filter(is_concerned).collect()
     }
 
     /// Closes a link for its caller and its callee at these times. Returns both processes.
-    pub fn close(&mut self, way: usize, closed_at: [Now; 2]) -> [End; 2] {
-        let [caller, callee] = self.all[way].ends;
-        self.all[way].closed_at = closed_at;
+    pub fn close(&mut self, link_id: usize, closed_at: [Now; 2]) -> [End; 2] {
+        let [caller, callee] = self.all[link_id].ends;
+        self.all[link_id].closed_at = closed_at;
         self.open.remove(&(caller.0, callee.0));
         [caller, callee]
     }
@@ -122,7 +123,8 @@ impl CallNetwork {
     /// Drops the messages on the links between two groups.
     pub fn drop_messages_between(&mut self, one: usize, other: usize) {
         self.under_way.retain(|_, message| {
-            let ends = message.link.map(|(way, _)| self.all[way].ends.map(|end| end.0.group));
+            let ends =
+                message.link.map(|(link_id, _)| self.all[link_id].ends.map(|end| end.0.group));
             ends != Some([one, other]) && ends != Some([other, one])
         });
     }
@@ -157,30 +159,43 @@ impl CallNetwork {
         bytes: Bytes,
     ) {
         let (Some(caller), to) = (end_at(worlds, from), Address::parse(address)) else { return };
-        let Some(way) = self.connect(worlds, caller, to) else {
+        let Some(link_id) = self.connect(worlds, caller, to) else {
             let at = self.arrival(worlds, from, to);
             let input = GroupInput::Unsent(number);
             return self.push(at, Message { to: caller, link: None, input });
         };
         count_call(worlds, &bytes);
-        self.put_on_link(worlds, way, 1, GroupInput::Call { way: way as u64, number, bytes });
+        self.put_on_link(
+            worlds,
+            link_id,
+            1,
+            GroupInput::Call { link_id: link_id as u64, number, bytes },
+        );
     }
 
     /// A response leaves the callee of a link.
-    pub fn send_response(&mut self, worlds: &mut Worlds, way: usize, number: u64, bytes: Bytes) {
-        self.put_on_link(worlds, way, 0, GroupInput::Response(number, bytes));
+    pub fn send_response(
+        &mut self,
+        worlds: &mut Worlds,
+        link_id: usize,
+        number: u64,
+        bytes: Bytes,
+    ) {
+        self.put_on_link(worlds, link_id, 0, GroupInput::Response(number, bytes));
     }
 
     /// Takes the next message off its link. `None` if that end is closed, or its process is dead.
     pub fn take_next(&mut self, worlds: &Worlds) -> Option<(Address, GroupInput)> {
         let (_, Message { to, link, input }) = self.under_way.pop_first()?;
-        let is_open = link.is_none_or(|(way, end)| worlds.now() < self.all[way].closed_at[end]);
+        let is_open =
+            link.is_none_or(|(link_id, end)| worlds.now() < self.all[link_id].closed_at[end]);
         (is_open && is_alive(worlds, to)).then_some((to.0, input))
     }
 
     /// The open links of which an end has died.
     pub fn dead_links(&self, worlds: &Worlds) -> Vec<usize> {
-        let is_dead = |way: &usize| !self.all[*way].ends.iter().all(|end| is_alive(worlds, *end));
+        let is_dead =
+            |link_id: &usize| !self.all[*link_id].ends.iter().all(|end| is_alive(worlds, *end));
         self.open.values().copied().filter(is_dead).collect()
     }
 
@@ -188,21 +203,22 @@ impl CallNetwork {
     fn connect(&mut self, worlds: &Worlds, caller: End, to: Address) -> Option<usize> {
         let open = self.open.get(&(caller.0, to)).copied();
         // A caller that has not noticed the death of its callee still writes into the old one.
-        if let Some(way) = open.filter(|way| self.all[*way].ends[0] == caller) {
-            return Some(way);
+        if let Some(link_id) = open.filter(|link_id| self.all[*link_id].ends[0] == caller) {
+            return Some(link_id);
         }
         let ends = [caller, end_at(worlds, to)?];
-        let way = self.all.len();
+        let link_id = self.all.len();
         self.all.push(Link { ends, latest: [worlds.now(); 2], closed_at: [Now(u64::MAX); 2] });
-        self.open.insert((caller.0, to), way);
-        Some(way)
+        self.open.insert((caller.0, to), link_id);
+        Some(link_id)
     }
 
-    fn put_on_link(&mut self, worlds: &mut Worlds, way: usize, end: usize, input: GroupInput) {
-        let ends = self.all[way].ends;
-        let at = self.arrival(worlds, ends[1 - end].0, ends[end].0).max(self.all[way].latest[end]);
-        self.all[way].latest[end] = at;
-        self.push(at, Message { to: ends[end], link: Some((way, end)), input });
+    fn put_on_link(&mut self, worlds: &mut Worlds, link_id: usize, end: usize, input: GroupInput) {
+        let ends = self.all[link_id].ends;
+        let at =
+            self.arrival(worlds, ends[1 - end].0, ends[end].0).max(self.all[link_id].latest[end]);
+        self.all[link_id].latest[end] = at;
+        self.push(at, Message { to: ends[end], link: Some((link_id, end)), input });
     }
 
     /// The time at which a message that leaves now has travelled from one node to another.

@@ -2,7 +2,7 @@
 
 use nodesync_base::rng::Rng;
 use nodesync_base::types::{NodeId, Outcome};
-use nodesync_groups::{GroupSettings, Streaming};
+use nodesync_groups::{GroupSettings, StreamingSizes};
 
 use crate::faults::Fault;
 use crate::features::Feature;
@@ -97,7 +97,8 @@ impl ClusterPlan {
     pub fn settings(&self, place: usize, plan: &Plan) -> GroupSettings {
         let usual = GroupSettings::new(NodeId(0), 0);
         // Each outcome with a value is long, and its first window has a few bytes.
-        let streaming = Streaming { bytes_min: size_of::<Outcome>(), window_bytes_max: 64 << 10 };
+        let streaming =
+            StreamingSizes { bytes_min: size_of::<Outcome>(), window_bytes_max: 64 << 10 };
         let stages = plan.has(Feature::StagedValues);
         GroupSettings {
             request_timeout: plan.request_timeout,

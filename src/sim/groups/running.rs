@@ -68,10 +68,10 @@ impl RunningGroups {
             Sent::Call(address, number, bytes) => {
                 self.network.send_call(&mut self.worlds, from, &address, number, bytes);
             }
-            Sent::Response(way, number, bytes) => {
-                self.check_response(way as usize, &bytes);
-                self.network.send_response(&mut self.worlds, way as usize, number, bytes);
-                self.read_calls_after(from, |reader| reader.long_calls.end(way, number));
+            Sent::Response(link_id, number, bytes) => {
+                self.check_response(link_id as usize, &bytes);
+                self.network.send_response(&mut self.worlds, link_id as usize, number, bytes);
+                self.read_calls_after(from, |reader| reader.long_calls.end(link_id, number));
             }
             Sent::Publication(publication) => {
                 for node in 0..self.worlds[from.group].nodes().len() {
@@ -82,8 +82,8 @@ impl RunningGroups {
         }
     }
 
-    fn check_response(&mut self, way: usize, bytes: &[u8]) {
-        let caller = self.network.caller(way).group;
+    fn check_response(&mut self, link_id: usize, bytes: &[u8]) {
+        let caller = self.network.caller(link_id).group;
         match Response::from_bytes(bytes).map(|response| response.body) {
             Ok(Body::Outcomes(all)) if all.iter().any(|it| matches!(it, Outcome::Elsewhere(_))) => {
                 self.worlds.coverage.count("calls that found their slot elsewhere");
@@ -108,13 +108,13 @@ impl RunningGroups {
     /// A message reaches a node. During the trouble, half of the calls that write count as long.
     pub fn receive_message(&mut self, at: Address, input: GroupInput) {
         match input {
-            GroupInput::Call { way, number, ref bytes } if self.has_long_calls() => {
+            GroupInput::Call { link_id, number, ref bytes } if self.has_long_calls() => {
                 let is_long =
                     !self.worlds.is_calm() && is_write(bytes) && self.worlds.rng.chance(1, 2);
                 let len =
                     LONG_CALL_LENS[self.worlds.rng.below(LONG_CALL_LENS.len() as u64) as usize];
-                let head = is_long.then_some(LongCall { way, number, len });
-                self.read_calls_after(at, |reader| reader.receive(way, input, head));
+                let head = is_long.then_some(LongCall { link_id, number, len });
+                self.read_calls_after(at, |reader| reader.receive(link_id, input, head));
             }
             _ => self.tell(at, input),
         }
@@ -149,26 +149,26 @@ impl RunningGroups {
 
     /// Callers notice that their callees have died, sooner or later.
     pub fn notice_dead_ends(&mut self) {
-        for way in self.network.dead_links(&self.worlds) {
+        for link_id in self.network.dead_links(&self.worlds) {
             if self.worlds.is_calm() || self.worlds.rng.chance(1, 3) {
-                self.break_link(way, self.worlds.now());
+                self.break_link(link_id, self.worlds.now());
             }
         }
     }
 
     /// Any open connection breaks. Calls that are on their way may still arrive.
     pub fn break_any_link(&mut self) {
-        if let Some(way) = self.network.any_link(&mut self.worlds.rng) {
+        if let Some(link_id) = self.network.any_link(&mut self.worlds.rng) {
             let linger = Duration::from_secs(self.worlds.rng.below(2) * 10);
             self.worlds.coverage.count("links broken");
-            self.break_link(way, self.worlds.now() + linger);
+            self.break_link(link_id, self.worlds.now() + linger);
         }
     }
 
     /// All connections break over which a group is called.
     pub fn break_links_to(&mut self, group: usize) {
-        for way in self.network.links_to(group) {
-            self.break_link(way, Now(u64::MAX));
+        for link_id in self.network.links_to(group) {
+            self.break_link(link_id, Now(u64::MAX));
         }
     }
 
@@ -176,18 +176,18 @@ impl RunningGroups {
     /// addresses, and the same numbers for its lives.
     pub fn disconnect(&mut self, group: usize) {
         // Calls of the former group may still reach the others.
-        for way in self.network.links_of(group) {
-            self.break_link(way, Now(u64::MAX));
+        for link_id in self.network.links_of(group) {
+            self.break_link(link_id, Now(u64::MAX));
         }
         self.network.forget_group(group, self.worlds.now());
     }
 
     /// A connection ends: at once for its caller, and at `callee_at` for its callee.
-    fn break_link(&mut self, way: usize, callee_at: Now) {
+    fn break_link(&mut self, link_id: usize, callee_at: Now) {
         let now = self.worlds.now();
-        let [caller, callee] = self.network.close(way, [now, callee_at]);
+        let [caller, callee] = self.network.close(link_id, [now, callee_at]);
         if callee_at <= now && is_alive(&self.worlds, callee) {
-            self.read_calls_after(callee.0, |reader| reader.close(way as u64));
+            self.read_calls_after(callee.0, |reader| reader.close(link_id as u64));
         }
         if is_alive(&self.worlds, caller) {
             self.tell(caller.0, GroupInput::LinkLost(callee.0.text()));

@@ -6,7 +6,7 @@ use nodesync_base::types::{Entry, Index, Key, Payload, RequestId, Version, contr
 use nodesync_commands::Event;
 use nodesync_raft::replica::Input;
 use nodesync_service::{
-    Answers, ApplyWork, Consequence, Superseded, consequence, other_proposer, own_request,
+    Answers, AppliedEffect, ApplyWork, Superseded, consequence, other_proposer, own_request,
 };
 use nodesync_store::{Applied, ApplyError, Change, GoodCopy, LookAhead, Snapshot};
 
@@ -282,7 +282,7 @@ impl Node<'_> {
     ) {
         let node = self.position;
         match consequence(entry.index, own, applied) {
-            Ok(Some(Consequence::Answer(request, answer))) => {
+            Ok(Some(AppliedEffect::Answer(request, answer))) => {
                 // A client is about to get its answer: the write must survive any minority.
                 if self.machine.is_waited_for(request) {
                     let nodes = self.peers.with(self.machine);
@@ -294,7 +294,7 @@ impl Node<'_> {
                     process.shell.applied([(request, answer)], answers);
                 }
             }
-            Ok(Some(Consequence::Digest(index, digest))) => {
+            Ok(Some(AppliedEffect::Digest(index, digest))) => {
                 let digest = digest.get();
                 self.journal.check(self.oracle.states.check_checkpoint(
                     self.machine,

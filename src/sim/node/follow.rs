@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use nodesync_base::types::UnixTime;
 use nodesync_protocol::psync::Resync;
-use nodesync_protocol::{Limits, Translator};
-use nodesync_service::{Follower, Inbox, Need, ReplyTo, Request};
+use nodesync_protocol::{Limits, ReplicationTranslator};
+use nodesync_service::{Follower, FollowerAction, Inbox, ReplyTo, Request};
 
 use super::handle::Node;
 use crate::node::sessions::server_info;
@@ -37,7 +37,8 @@ impl Node<'_> {
         if thread.is_none() && is_following && self.machine.leads() {
             // The small requests of some plans would stop the link.
             let limits = Limits { request_bytes_max: 1 << 20, ..self.plan.limits.clone() };
-            let translator = Translator::new(server_info(self.machine.id, &limits), level);
+            let translator =
+                ReplicationTranslator::new(server_info(self.machine.id, &limits), level);
             let follower = Follower::new(translator);
             let inbox = Arc::default();
             let proposal = None;
@@ -76,9 +77,9 @@ impl Node<'_> {
         let store = self.machine.process.as_ref().filter(|_| self.machine.leads())?.writer.store();
         let clock = UnixTime(self.wall() / 1000);
         match thread.follower.next(&store, clock) {
-            Need::End => return None,
-            Need::Pause(time) => return Some(time),
-            Need::Propose(commands) => {
+            FollowerAction::End => return None,
+            FollowerAction::Pause(time) => return Some(time),
+            FollowerAction::Propose(commands) => {
                 thread.proposal = Some(commands);
                 // Also in calm, when the leadership moves up the ranks.
                 let is_written = self.source.as_ref().is_some_and(|source| !source.is_quiet);
@@ -92,15 +93,15 @@ impl Node<'_> {
     }
 
     /// Serves a need that concerns the source.
-    fn use_source(&mut self, thread: &mut FollowThread, need: Need, clock: UnixTime) {
+    fn use_source(&mut self, thread: &mut FollowThread, need: FollowerAction, clock: UnixTime) {
         let FollowThread { follower, connection, .. } = thread;
         let Some(source) = &mut self.source else { return };
         let highest = self.oracle.source.applied();
         match (need, connection.as_mut().filter(|it| it.generation == source.generation)) {
-            (Need::Connect { .. }, _) if self.scheduler.now() < source.down_until => {
+            (FollowerAction::Connect { .. }, _) if self.scheduler.now() < source.down_until => {
                 follower.lost("the connection is refused");
             }
-            (Need::Connect { from }, _) => {
+            (FollowerAction::Connect { from }, _) => {
                 let (resync, new) = source.psync(from.as_ref());
                 match resync {
                     Resync::Partial(_) => self.coverage.streams_continued += 1,
@@ -109,14 +110,14 @@ impl Node<'_> {
                 *connection = Some(new);
                 follower.connected(resync);
             }
-            (Need::Item, Some(connection)) => {
+            (FollowerAction::Item, Some(connection)) => {
                 follower.take_item(connection.items.pop_front(), clock);
             }
-            (Need::Bytes { applied, .. }, _) if applied > highest => {
+            (FollowerAction::Bytes { applied, .. }, _) if applied > highest => {
                 let how = format!("offset {applied}, and nodes have applied {}", highest);
                 self.journal.fail("a source is told only of what is committed", how);
             }
-            (Need::Bytes { .. }, Some(connection)) => {
+            (FollowerAction::Bytes { .. }, Some(connection)) => {
                 // Pieces end anywhere.
                 let waiting = &source.stream[connection.received..];
                 let len_max = [0, 7, 100, 5_000][source.rng.below(4) as usize];

@@ -196,7 +196,7 @@ pub fn hide_versions(mutant: Option<Mutant>, mut input: GroupInput) -> GroupInpu
     if mutant == Some(Mutant::AwaitedReadUnchecked)
         && let GroupInput::Response(_, bytes) = &mut input
         && let Ok(mut response) = Response::from_bytes(bytes)
-        && let Body::Executed(report) = &mut response.body
+        && let Body::BranchReport(report) = &mut response.body
     {
         for (_, state) in &mut report.read_set {
             *state = KeyState::Until(UnixTime(u64::MAX));
@@ -212,7 +212,7 @@ pub fn spoil_call(
     node: &mut dyn GroupNode,
     input: GroupInput,
 ) -> Option<GroupInput> {
-    let (Some(mutant), GroupInput::Call { way, number, bytes }) = (mutant, &input) else {
+    let (Some(mutant), GroupInput::Call { link_id, number, bytes }) = (mutant, &input) else {
         return Some(input);
     };
     let store = node.store();
@@ -246,6 +246,6 @@ pub fn spoil_call(
         _ => return Some(input),
     };
     let owners = store.layout().map(|layout| layout.owners.clone());
-    node.respond(*way, *number, Response { body: Body::Outcomes(outcomes), owners }.to_bytes());
+    node.respond(*link_id, *number, Response { body: Body::Outcomes(outcomes), owners }.to_bytes());
     None
 }

@@ -14,13 +14,15 @@ use nodesync_base::types::{
     Index, Key, NodeId, Publication, Rejected, Term, UnixTime, Value, Version,
 };
 use nodesync_base::values::cold;
-use nodesync_groups::{BackupId, Facts, GroupInput, GroupNode, GroupSettings, SnapshotBytes, Way};
+use nodesync_groups::{
+    BackupId, GroupInput, GroupNode, GroupSettings, GroupStatus, LinkId, SnapshotBytes,
+};
 use nodesync_protocol::{EventClasses, Job, ServerInfo};
 use nodesync_script_runs::Scripts;
 use nodesync_script_runs::speculation::Speculation;
 use nodesync_service::{
-    Answer, Counts, Feed, ReplyTo, Request, RequestHandle, SearchJob, Shell, SubscribersQuery,
-    Ticket, WaitingPops,
+    Answer, ElementCounts, Feed, ReplyTo, Request, RequestHandle, SearchJob, Shell,
+    SubscribersQuery, Ticket, WaitingPops,
 };
 use nodesync_store::{Change, ReaderJob, Resolution, Snapshot, Store, Writer};
 
@@ -110,8 +112,8 @@ impl GroupNode for Turn<'_> {
         self.shell.replica().is_leader()
     }
 
-    fn facts(&self) -> Facts {
-        let mut facts = Facts::of(self.shell.replica());
+    fn facts(&self) -> GroupStatus {
+        let mut facts = GroupStatus::of(self.shell.replica());
         for (id, address) in facts.group.iter_mut().flat_map(|group| &mut group.members) {
             *address = (self.address_of)(*id);
         }
@@ -182,7 +184,7 @@ impl GroupNode for Turn<'_> {
         self.pops.overlooks_callers(queue)
     }
 
-    fn report_elements(&mut self, reports: Vec<(Key, Counts)>) {
+    fn report_elements(&mut self, reports: Vec<(Key, ElementCounts)>) {
         self.pops.report_elements(reports);
     }
 
@@ -242,7 +244,7 @@ impl GroupNode for Turn<'_> {
         self.output.sent.push(Sent::Call(address.to_owned(), number, bytes));
     }
 
-    fn respond(&mut self, way: Way, number: u64, bytes: Bytes) {
+    fn respond(&mut self, way: LinkId, number: u64, bytes: Bytes) {
         self.output.sent.push(Sent::Response(way, number, bytes));
     }
 

@@ -10,7 +10,7 @@ use std::task::Waker;
 
 use nodesync_base::clock::Now;
 use nodesync_base::types::{Key, MemberChange, Rejected};
-use nodesync_protocol::{Answered, Migration, Profile, Reply, RunKeys, Unblocked};
+use nodesync_protocol::{CommandStats, MigrateRequest, Profile, Reply, RunKeys, UnblockMode};
 use nodesync_service::{
     Administration, AwaitedEntry, ChangeSource, KeyTracking, Monitoring, Prefetching, RunKind,
     Signal, Throttling, WakeUps, WorkPermit,
@@ -41,7 +41,7 @@ impl WakeUps for RecordingView<'_> {
 
     fn end_wait(&self) {}
 
-    fn unblocked(&self) -> Option<Unblocked> {
+    fn unblocked(&self) -> Option<UnblockMode> {
         None
     }
 }
@@ -70,7 +70,7 @@ impl Administration for RecordingView<'_> {
         Some(Reply::error("ERR the members of this node do not change"))
     }
 
-    fn migrate(&self, _: &Arc<Migration>) -> Option<Reply> {
+    fn migrate(&self, _: &Arc<MigrateRequest>) -> Option<Reply> {
         Some(Reply::error("ERR there is no other server"))
     }
 
@@ -114,7 +114,7 @@ impl Monitoring for RecordingView<'_> {
 
     fn count(&self, _: RunKind) {}
 
-    fn count_answered(&self, _: &Profile, answered: &Answered, _: Option<AwaitedEntry>) {
+    fn count_answered(&self, _: &Profile, answered: &CommandStats, _: Option<AwaitedEntry>) {
         self.process.errors.borrow_mut().add(&answered.errors);
     }
 

@@ -8,7 +8,7 @@ use std::time::Duration;
 use nodesync_base::clock::Now;
 use nodesync_base::types::{Entry, UnixTime};
 use nodesync_groups::GroupInput;
-use nodesync_service::{PopWork, ReplyTo, Served, SharedInbox, other_proposer, own_request};
+use nodesync_service::{PopWakeups, PopWork, ReplyTo, SharedInbox, other_proposer, own_request};
 
 use super::handle::Node;
 use super::threads::Threads;
@@ -82,7 +82,7 @@ impl Threads<'_> {
         let Some(process) = &mut self.machine.process else { return };
         let mut served = process.pops.borrow_mut().take_settled();
         for (ticket, answer) in std::mem::take(&mut *process.pop_inbox.0.lock()) {
-            let Served { woken, doubtful } =
+            let PopWakeups { woken, doubtful } =
                 process.pops.borrow_mut().answered(now, ticket, answer);
             served.extend(woken);
             self.coverage.popped += 1;

@@ -22,7 +22,7 @@ use nodesync_lua::{Aborted, Engine, Host, Invocation, Isolated, Resp};
 use nodesync_protocol::{NodeRequest, Reply};
 use nodesync_raft::replica::ReadId;
 use nodesync_script_runs::speculation::RUNS_BEFORE_SUSPENSION;
-use nodesync_script_runs::{ScriptNode, ScriptShell, Task};
+use nodesync_script_runs::{ScriptNode, ScriptShell, ScriptTask};
 use nodesync_service::{
     Answer, Inbox, ReplyTo, Request, RequestHandle, SharedInbox, Shell, Ticket,
 };
@@ -114,7 +114,7 @@ impl ScriptNode for Moment {
         Some(Rc::clone(&self.interpreter) as _)
     }
 
-    fn set_task(&self, task: Option<Task<'_>>) {
+    fn set_task(&self, task: Option<ScriptTask<'_>>) {
         if task.is_some() {
             self.now.set(self.now.get() + self.script_time.get());
         }

@@ -11,13 +11,13 @@ use nodesync_base::types::{
 use nodesync_base::values::cold;
 use nodesync_commands::{Command, Get, IncrBy};
 use nodesync_protocol::{
-    Access, BlockingPop, Job, JobEnd, Limits, Listening, NodeRequest, Profile, Push, Reply,
-    ServerInfo,
+    AccessControl, BlockingPop, Job, JobEnd, Limits, NodeRequest, Profile, Push, Reply, ServerInfo,
+    SubscriptionChange,
 };
 use nodesync_raft::replica::Status;
 use nodesync_service::{
-    BlockedId, BlockingPops, ClientAnswer, Compacted, Connection, InFlight, LoopClient, Next,
-    NodeCommands, NodeState, Page, PopState, RedisReplicas, Request, Requester, SearchEnd,
+    BlockedId, BlockingPops, ClientAnswer, Compacted, Connection, FeedPage, InFlight, LoopClient,
+    Next, NodeCommands, NodeState, PopState, RedisReplicas, Request, Requester, SearchEnd,
     SearchJob, StoreReads,
 };
 use nodesync_store::{ReaderJob, Store};
@@ -173,7 +173,7 @@ impl StoreReads for RecordingView<'_> {
         self.store.overlays().undrained(commands)
     }
 
-    fn changes(&self, since: Option<Index>, count: usize) -> Option<Result<Page, Compacted>> {
+    fn changes(&self, since: Option<Index>, count: usize) -> Option<Result<FeedPage, Compacted>> {
         Some(self.process.feed.page(since, count))
     }
 
@@ -181,7 +181,7 @@ impl StoreReads for RecordingView<'_> {
         &self,
         since: Option<Index>,
         count: usize,
-    ) -> Option<Result<Page, Compacted>> {
+    ) -> Option<Result<FeedPage, Compacted>> {
         Some(self.process.feed.replica_page(since, count))
     }
 }
@@ -210,7 +210,7 @@ impl NodeCommands for RecordingView<'_> {
         Reply::Integer(0)
     }
 
-    fn listen(&self, listening: &Listening, _: &mut dyn FnMut(&Push)) {
+    fn listen(&self, listening: &SubscriptionChange, _: &mut dyn FnMut(&Push)) {
         self.talk.borrow_mut().push(Talk::Listen(listening.clone()));
     }
 
@@ -318,7 +318,7 @@ pub fn accept(
     let mut info = server_info(machine.id, limits);
     let store = process.writer.store();
     Arc::make_mut(&mut info).access =
-        Access::new(store.users().clone(), store.metadata().shared_catalog());
+        AccessControl::new(store.users().clone(), store.metadata().shared_catalog());
     if plan.sessions_share_pool {
         Arc::make_mut(&mut info).limits.working_memory = Arc::clone(store.working_memory());
     }

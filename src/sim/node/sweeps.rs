@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use nodesync_service::{
-    Answer, Inbox, IndexUpkeep, ReplyTo, Request, SWEEP_TIMEOUT, Sweep, Ticket,
+    Answer, BackgroundStep, Inbox, IndexUpkeep, ReplyTo, Request, SWEEP_TIMEOUT, Ticket,
 };
 
 use super::handle::Node;
@@ -48,7 +48,7 @@ impl Node<'_> {
                 return LOOK;
             }
             let replica = process.shell.replica();
-            let own = replica.propose_own_change(now).map(Sweep::Ask);
+            let own = replica.propose_own_change(now).map(BackgroundStep::Ask);
             let time = replica.entry_time(now);
             let next = || process.sweeper.next(time, &process.writer.store());
             let step = own.unwrap_or_else(next).or_else(|| {
@@ -60,8 +60,8 @@ impl Node<'_> {
                 process.evictor.next(level, process.shell.memory_pressure(), &store)
             });
             match step {
-                Sweep::Sleep(time) => time,
-                Sweep::Ask(commands) => {
+                BackgroundStep::Sleep(time) => time,
+                BackgroundStep::Ask(commands) => {
                     let deadline = now + SWEEP_TIMEOUT;
                     let reply_to = ReplyTo { inbox: Arc::new(Nobody), ticket: 0, deadline };
                     let handle = process.shell.ask(now, Request::Write(commands), reply_to);

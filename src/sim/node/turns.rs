@@ -7,7 +7,7 @@ use std::time::Duration;
 use nodesync_base::clock::Now;
 use nodesync_raft::replica::detector::Liveness;
 use nodesync_raft::replica::{Alarm, Envelope, Event, Input, Unusable};
-use nodesync_service::{AfterStep, Answer, Failure};
+use nodesync_service::{AfterStep, Answer, FatalError};
 
 use super::handle::Node;
 use super::threads::Threads;
@@ -56,20 +56,22 @@ impl Node<'_> {
     }
 
     /// The replica cannot go on.
-    fn stop_for(&mut self, failure: Failure) {
+    fn stop_for(&mut self, failure: FatalError) {
         match failure {
             // A real node would stop. Here the run ends: the replica has found its own bug.
-            Failure::Broken(broken) => {
+            FatalError::Broken(broken) => {
                 self.journal.fail("the replica finds no broken invariant", broken);
             }
             // The operator's mistake is noticed.
-            Failure::Unusable(Unusable::Foreign { .. }) if self.machine.is_foreign() => {
+            FatalError::Unusable(Unusable::Foreign { .. }) if self.machine.is_foreign() => {
                 self.remove_foreign();
             }
-            Failure::Unusable(Unusable::Removed(id)) if self.oracle.members().get(id).is_none() => {
+            FatalError::Unusable(Unusable::Removed(id))
+                if self.oracle.members().get(id).is_none() =>
+            {
                 self.take_out();
             }
-            Failure::Unusable(unusable) => {
+            FatalError::Unusable(unusable) => {
                 let how = format!("#{}: {unusable}", self.position);
                 self.journal.fail("no directory is unusable", how);
             }

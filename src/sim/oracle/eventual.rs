@@ -12,7 +12,7 @@ use nodesync_base::types::groups::Layout;
 use nodesync_base::types::{Database, Entry, Key, NodeId, Outcome, Payload, Version, Write};
 use nodesync_commands::{Command, Get};
 use nodesync_raft::replica::{Envelope, Message};
-use nodesync_service::Taken;
+use nodesync_service::StampedWrites;
 use nodesync_store::Store;
 use nodesync_store::slot::slot_number;
 
@@ -144,7 +144,7 @@ impl EventualWrites {
     pub fn check_taken(
         &mut self,
         node: &SimNode,
-        taken: &Taken,
+        taken: &StampedWrites,
         log: &LogHistory,
         now: Now,
     ) -> Checked {

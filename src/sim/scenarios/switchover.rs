@@ -8,7 +8,9 @@ use std::collections::BTreeSet;
 
 use nodesync_base::types::Index;
 use nodesync_commands::SourceChange;
-use nodesync_service::switchover::{Conflict, RedisChange, ReplicaofReply, Role, Run, Sides};
+use nodesync_service::switchover::{
+    Conflict, MigrationRun, RedisChange, ReplicaofReply, Role, Sides,
+};
 use nodesync_store::Store;
 
 use super::means::{ELECTIONS, LEADER, MOMENT, demand_case, expect};
@@ -183,7 +185,7 @@ impl<'a, S: Stage> Tool<'a, S> {
     /// are exchanged already.
     fn run(&mut self) {
         let (host, port) = (|| "redis".to_owned(), 6379);
-        let Ok(run) = Run::begin(self) else { return };
+        let Ok(run) = MigrationRun::begin(self) else { return };
         if self.goes_back {
             _ = run.switch_back(self, &SourceChange::Fence { host: host(), port });
             return;
@@ -193,7 +195,7 @@ impl<'a, S: Stage> Tool<'a, S> {
             .follow(self, &SourceChange::Start { host: host(), port })
             .map(|()| run.switch(self, Some(&keep)));
         let copies_anew = self.stage.chance(1, 3);
-        _ = Run::begin(self).and_then(|run| run.keep_replica(self, &keep, copies_anew));
+        _ = MigrationRun::begin(self).and_then(|run| run.keep_replica(self, &keep, copies_anew));
     }
 
     fn strikes(&mut self, rarity: u64) -> bool {

@@ -7,7 +7,7 @@ use std::fmt;
 use nodesync_base::clock::Now;
 use nodesync_base::rng::Rng;
 use nodesync_base::types::{Publication, Relayed};
-use nodesync_protocol::Listening;
+use nodesync_protocol::SubscriptionChange;
 use nodesync_service::Connection;
 
 /// The number of talkers. Their connections come and go.
@@ -43,7 +43,7 @@ pub struct Talker {
 /// Something that a session has asked its node for.
 #[derive(Debug)]
 pub enum Talk {
-    Listen(Listening),
+    Listen(SubscriptionChange),
     Publish(Publication),
 }
 

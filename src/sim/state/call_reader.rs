@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::task::Waker;
 
 use nodesync_base::types::{REQUEST_COPIES, WorkingMemory};
-use nodesync_groups::{GroupInput, LongCall, LongCalls, Way};
+use nodesync_groups::{GroupInput, LinkId, LongCall, LongCalls};
 
 /// The budget of a node for long calls.
 const BUDGET_BYTES: usize = 8 << 20;
@@ -20,7 +20,7 @@ pub const LONG_CALL_LENS: [usize; 2] = [1 << 20, 4 << 20];
 pub struct CallReader {
     pub long_calls: LongCalls,
     memory: Arc<WorkingMemory>,
-    unread: BTreeMap<Way, VecDeque<UnreadCall>>,
+    unread: BTreeMap<LinkId, VecDeque<UnreadCall>>,
 }
 
 /// A call that waits in its socket.
@@ -41,12 +41,12 @@ impl Default for CallReader {
 
 impl CallReader {
     /// A call reaches its socket. Only a long one has a `head`.
-    pub fn receive(&mut self, way: Way, input: GroupInput, head: Option<LongCall>) {
+    pub fn receive(&mut self, way: LinkId, input: GroupInput, head: Option<LongCall>) {
         self.unread.entry(way).or_default().push_back(UnreadCall { input, head });
     }
 
     /// A link closes, and its unread calls are lost.
-    pub fn close(&mut self, way: Way) {
+    pub fn close(&mut self, way: LinkId) {
         self.unread.remove(&way);
         self.long_calls.close(way);
     }

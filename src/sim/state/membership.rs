@@ -8,7 +8,7 @@ use bytes::Bytes;
 use nodesync_base::clock::Now;
 use nodesync_base::types::groups::{Layout, TransactionId};
 use nodesync_base::types::{Database, Entry, Index, Publication, Term};
-use nodesync_groups::{GroupInput, GroupSettings, Groups, Way};
+use nodesync_groups::{GroupInput, GroupSettings, Groups, LinkId};
 use nodesync_protocol::EventClasses;
 use nodesync_service::{Answer, ForwardedRequest, Forwarder, Inbox, ReplyTo, Ticket};
 use nodesync_store::Snapshot;
@@ -50,7 +50,7 @@ pub struct Membership {
 #[derive(Debug)]
 pub enum Sent {
     Call(String, u64, Bytes),
-    Response(Way, u64, Bytes),
+    Response(LinkId, u64, Bytes),
     /// For the listeners of the node's own group.
     Publication(Publication),
     /// For the listeners of the node itself.

@@ -7,7 +7,7 @@ use nodesync_base::clock::Now;
 use nodesync_base::types::{Index, Level, Members, NodeId, RequestId};
 use nodesync_groups::GroupInput;
 use nodesync_raft::testing::MemoryDisk;
-use nodesync_service::{ReplyTo, RequestHandle, Taken};
+use nodesync_service::{ReplyTo, RequestHandle, StampedWrites};
 
 use super::client_loop::{ClientLoop, ClientLoops};
 use super::clock::SimClock;
@@ -194,7 +194,7 @@ impl SimNode {
     }
 
     /// Remembers the stamped writes of a client of this node until it has its answer.
-    pub fn note_stamped(&mut self, taken: &Taken) {
+    pub fn note_stamped(&mut self, taken: &StampedWrites) {
         if let Some(reply_to) = &taken.reply_to
             && let Some(loops) = self.loops_of(reply_to)
         {

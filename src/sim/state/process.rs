@@ -13,9 +13,9 @@ use nodesync_raft::replica::detector::FailureDetector;
 use nodesync_raft::replica::{Input, Recovered, Replica, Settings};
 use nodesync_script_runs::Scripts;
 use nodesync_service::{
-    ApplyWork, CommandClassifier, Delegate, ErrorCounts, Evictor, Feed, Heard, ParkedReads,
-    RedisReplicas, ReplyTo, Request, RequestHandle, Shell, Subscriptions, Sweeper, Ticket,
-    WaitingPops,
+    ApplyWork, CommandClassifier, Delegate, DuplicateFilter, ErrorCounts, Evictor, Feed,
+    ParkedReads, RedisReplicas, ReplyTo, Request, RequestHandle, Shell, Subscriptions, Sweeper,
+    Ticket, WaitingPops,
 };
 use nodesync_store::{DefragCursor, DefragSchedule, StoreMemory, Writer};
 
@@ -137,7 +137,7 @@ pub struct Process {
     /// The errors that its clients have got.
     pub errors: RefCell<ErrorCounts>,
     /// The publications of its peers.
-    pub heard: Heard,
+    pub heard: DuplicateFilter,
     /// The number of its own publications.
     pub published: u64,
     /// The messages of its own clients and their scripts, until a check takes them.
@@ -236,7 +236,7 @@ impl Process {
             pulls: BTreeSet::new(),
             subscriptions: Subscriptions::default(),
             errors: RefCell::default(),
-            heard: Heard::default(),
+            heard: DuplicateFilter::default(),
             published: 0,
             own_messages: RefCell::default(),
             new_messages: RefCell::default(),

@@ -8,7 +8,7 @@ use nodesync_base::rng::Rng;
 use nodesync_base::types::{Index, Record, TierMemory, TieringMode};
 use nodesync_persistence::Tiering;
 use nodesync_persistence::testing::cold::ALL_VALUES;
-use nodesync_service::HeldWork;
+use nodesync_service::BlockedApplyQueue;
 use nodesync_store::{LookAhead, ResidencyPolicy};
 
 /// A `maxdisk` that no run reaches.
@@ -59,7 +59,7 @@ impl TierSettings {
 pub struct ColdWork {
     pub policy: ResidencyPolicy,
     pub look_ahead: LookAhead,
-    pub held: HeldWork,
+    pub held: BlockedApplyQueue,
     /// The stubs of each snapshot that has ended, until they are adopted. `None` for a failed one.
     pub ended: VecDeque<Option<Vec<Record>>>,
     /// True while the thread waits for a snapshot, because the write buffer is full.

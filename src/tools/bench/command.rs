@@ -6,7 +6,7 @@
 
 use std::str::FromStr;
 
-use nodesync_protocol::{Reach, split_words};
+use nodesync_protocol::{RequestKeys, split_words};
 
 /// What other load generators call the placeholders.
 const FOREIGN: [(&str, &str); 3] =
@@ -78,7 +78,7 @@ impl FromStr for CommandTemplate {
         }
         let typed = split_words(text).ok_or("a quote is not closed, or stands within a word")?;
         let words = typed.iter().map(|word| pieces(word)).collect::<Result<_, String>>()?;
-        let reach = Reach::of(&typed)?;
+        let reach = RequestKeys::of(&typed)?;
         if let Some(key) = reach.keys.iter().find(|key| **key != b"{key}") {
             let key = String::from_utf8_lossy(key);
             return Err(format!(

@@ -5,8 +5,8 @@
 use nodesync::commands::{Command, Get};
 use nodesync::replica::{Envelope, Event, Input, Message, Pull};
 use nodesync::service::{
-    AfterStep, Answer, Answers, ApplyWork, Consequence, Failure, Request, RequestHandle, Taken,
-    consequence, own_request,
+    AfterStep, Answer, Answers, AppliedEffect, ApplyWork, FatalError, Request, RequestHandle,
+    StampedWrites, consequence, own_request,
 };
 use nodesync::store::Applied;
 use nodesync::testing::{Decision, Decisions};
@@ -61,7 +61,7 @@ impl Cluster {
         let (mut decisions, mut after) = (Decisions::default(), AfterStep::default());
         self.process(id).shell.route(&mut decisions, &mut after);
         let failure = after.failure.take();
-        if let Some(Failure::Broken(invariant)) = failure {
+        if let Some(FatalError::Broken(invariant)) = failure {
             panic!("n{id} found a broken invariant: {invariant}");
         }
         // Events come first: they are the reasons for the lines below them.
@@ -93,7 +93,7 @@ impl Cluster {
             self.apply(id, work, &mut inputs);
         }
         inputs.into_iter().for_each(|input| self.step(id, input));
-        if let Some(Failure::Unusable(unusable)) = failure {
+        if let Some(FatalError::Unusable(unusable)) = failure {
             self.say(id, format!("stops: {unusable}"));
             return self.crash(id, false);
         }
@@ -104,7 +104,7 @@ impl Cluster {
 
     /// Puts stamped writes into the overlay, then shows the answers of the turn.
     fn complete(&mut self, id: NodeId, after: AfterStep) {
-        for Taken { writes, reply_to, .. } in &after.taken {
+        for StampedWrites { writes, reply_to, .. } in &after.taken {
             let writes = show::writes(writes);
             match reply_to {
                 // The answer's line shows the writes, because the answer itself does not hold them.
@@ -193,13 +193,13 @@ impl Cluster {
         // The client waits at the node that proposed its request: only that node answers.
         let own = own_request(entry, id, boot);
         match consequence(entry.index, own, applied).expect("no two processes of one node") {
-            Some(Consequence::Answer(request, answer)) => {
+            Some(AppliedEffect::Answer(request, answer)) => {
                 let mut answers = Answers::default();
                 self.process(id).shell.applied([(request, answer)], &mut answers);
                 answers.deliver();
                 self.show_answers(id);
             }
-            Some(Consequence::Digest(index, digest)) => {
+            Some(AppliedEffect::Digest(index, digest)) => {
                 inputs.push(Input::CheckpointApplied { index, digest: digest.get() });
             }
             None => {}

@@ -9,7 +9,7 @@ use nodesync_base::types::{
 };
 use nodesync_commands::table::Reply;
 use nodesync_protocol::psync::{Command, CommandStream};
-use nodesync_protocol::{REDIS_VERSION, ServerInfo, Translator};
+use nodesync_protocol::{REDIS_VERSION, ReplicationTranslator, ServerInfo};
 use nodesync_search::Catalog;
 use nodesync_store::{Applied, Writer};
 
@@ -19,7 +19,7 @@ use crate::admin::transfer::Item;
 /// The store, and the translator of its commands.
 pub struct LocalStore {
     writer: Writer,
-    translator: Translator,
+    translator: ReplicationTranslator,
     /// The time from which a TTL counts.
     now: UnixTime,
     /// True if the latest loaded item has further parts.
@@ -32,7 +32,7 @@ impl LocalStore {
         let mut info = ServerInfo::new(NodeId(1), REDIS_VERSION);
         // The cluster applies its own limit later, to the keys that are left.
         info.limits.databases = Database::COUNT_MAX;
-        let translator = Translator::new(Arc::new(info), Level::NEWEST);
+        let translator = ReplicationTranslator::new(Arc::new(info), Level::NEWEST);
         LocalStore { writer: Writer::new(), translator, now, is_in_parts: false }
     }
 

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use nodesync_base::types::{Failure, Outcome, Publication, Unserved};
 use nodesync_commands::{Command, Exec, Scripted};
 use nodesync_service::plan::MessageRule;
-use nodesync_service::{RoutedCommand, Target, with_bytes};
+use nodesync_service::{RouteTarget, RoutedCommand, with_bytes};
 
 use super::{FanOut, SubRequest};
 use crate::calls::Context;
@@ -50,8 +50,8 @@ impl FanOut {
         // group.
         if is_alone
             && let Some(previous) = self.pending.back()
-            && let Target::Keys { first_slot: slot, .. } = previous.command.target
-            && let Target::Keys { first_slot, .. } = &mut command.target
+            && let RouteTarget::Keys { first_slot: slot, .. } = previous.command.target
+            && let RouteTarget::Keys { first_slot, .. } = &mut command.target
         {
             *first_slot = slot;
         }
@@ -104,7 +104,7 @@ impl FanOut {
     pub(super) fn goes_along(&self, part: &SubRequest) -> bool {
         let carried = self.messages.get(self.messages_before(part.position));
         carried.is_some_and(|exec| exec.position == part.position && exec.is_alone)
-            && matches!(part.command.target, Target::Keys { first_slot: Some(_), .. })
+            && matches!(part.command.target, RouteTarget::Keys { first_slot: Some(_), .. })
     }
 
     /// The encoded command of a sub-request that has become part of a transaction.

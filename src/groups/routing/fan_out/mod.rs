@@ -26,7 +26,7 @@ use nodesync_base::types::{
 };
 use nodesync_commands::{Command, Del, Exists, GroupStepExt, MGet, Watch};
 use nodesync_service::plan::{self, Destination, MessageRule, Plan, PlanStep};
-use nodesync_service::{RoutedCommand, Target, retry};
+use nodesync_service::{RouteTarget, RoutedCommand, retry};
 use nodesync_store::slot::slot_number;
 
 use self::messages::CarriedMessages;
@@ -139,7 +139,8 @@ impl SubRequest {
 
     /// True if the command names its keys, and their groups may take part in a transaction.
     fn may_be_transaction(&self, hints: &Hints) -> bool {
-        let Target::Keys { first_slot: Some(first), other_slots, .. } = &self.command.target else {
+        let RouteTarget::Keys { first_slot: Some(first), other_slots, .. } = &self.command.target
+        else {
             return false;
         };
         let mut owners = other_slots.iter().chain([first]).map(|slot| hints.owner(*slot));
@@ -206,7 +207,7 @@ impl SubRequest {
 
     /// The slots that a command on all keys has yet to cover.
     pub fn slots(&self) -> Option<&SlotSet> {
-        if let Target::Slots(slots, _) = &self.command.target { Some(slots) } else { None }
+        if let RouteTarget::Slots(slots, _) = &self.command.target { Some(slots) } else { None }
     }
 
     /// True if this group was asked last.
@@ -235,18 +236,18 @@ impl SubRequest {
     /// of RANDOMKEY.
     fn group(&self, hints: &Hints, seed: u64) -> (GroupId, bool) {
         match &self.command.target {
-            Target::Keys { first_slot, concerns_all_keys: true, .. } => {
+            RouteTarget::Keys { first_slot, concerns_all_keys: true, .. } => {
                 (hints.owner(first_slot.unwrap_or(0)), true)
             }
-            Target::Keys { first_slot: Some(first), other_slots, .. } => {
+            RouteTarget::Keys { first_slot: Some(first), other_slots, .. } => {
                 let owner = hints.owner(*first);
                 (owner, other_slots.iter().any(|slot| hints.owner(*slot) != owner))
             }
-            Target::Keys { first_slot: None, .. } | Target::Merge => (hints.own(), false),
-            Target::MetadataGroup => (hints.metadata_group(), false),
-            Target::Leaver(group) => (*group, false),
-            Target::Slots(..) if self.must_drop_indexes() => (hints.metadata_group(), true),
-            Target::Slots(slots, _) => {
+            RouteTarget::Keys { first_slot: None, .. } | RouteTarget::Merge => (hints.own(), false),
+            RouteTarget::MetadataGroup => (hints.metadata_group(), false),
+            RouteTarget::Leaver(group) => (*group, false),
+            RouteTarget::Slots(..) if self.must_drop_indexes() => (hints.metadata_group(), true),
+            RouteTarget::Slots(slots, _) => {
                 let nth = match self.decoded().without_database().1 {
                     Command::RandomKey(_) => seed as usize % slots.len().max(1),
                     _ => 0,
@@ -323,15 +324,15 @@ impl FanOut {
         }
         let position = self.outcomes.len();
         match &command.target {
-            Target::Merge => return self.merges.extend_from_slice(&command.bytes),
-            Target::Slots(slots, outcome) => {
+            RouteTarget::Merge => return self.merges.extend_from_slice(&command.bytes),
+            RouteTarget::Slots(slots, outcome) => {
                 self.outcomes.push(Some(outcome.clone()));
                 // No group has anything to add, as for SCAN with a cursor beyond the last slot.
                 if slots.is_empty() {
                     return;
                 }
             }
-            Target::Keys { .. } | Target::MetadataGroup | Target::Leaver(_) => {
+            RouteTarget::Keys { .. } | RouteTarget::MetadataGroup | RouteTarget::Leaver(_) => {
                 self.outcomes.push(None)
             }
         }
@@ -498,7 +499,7 @@ impl FanOut {
         let mut round = Round::new();
         for _ in 0..len {
             let mut part = self.pending.pop_front().expect("the plan has counted it");
-            if let Target::Leaver(group) = part.command.target
+            if let RouteTarget::Leaver(group) = part.command.target
                 && let Some(outcome) = hints.outcome_of_removal(group)
             {
                 self.add(&part, outcome);
@@ -563,7 +564,7 @@ impl FanOut {
         is_local: bool,
         memory: &Arc<WorkingMemory>,
     ) -> bool {
-        let Target::Slots(wanted, initial) = &mut part.command.target else { return false };
+        let RouteTarget::Slots(wanted, initial) = &mut part.command.target else { return false };
         let all_slots = part.all_slots.get_or_insert_with(|| wanted.clone());
         let busy = Outcome::from(Rejected::Busy);
         let is_owner_short = !is_local && share == busy;
@@ -626,7 +627,7 @@ impl FanOut {
     fn cover(&mut self, mut part: SubRequest, covered: &SlotSet, outcome: Outcome) -> bool {
         let drops_indexes = part.must_drop_indexes() && matches!(outcome, Outcome::Value(_));
         part.has_dropped_indexes |= drops_indexes;
-        let Target::Slots(wanted, _) = &mut part.command.target else { return false };
+        let RouteTarget::Slots(wanted, _) = &mut part.command.target else { return false };
         let rest = wanted.without(covered);
         let is_last = match outcome {
             Outcome::Failed(_) | Outcome::Error(_) => true,

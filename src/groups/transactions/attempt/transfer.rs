@@ -18,7 +18,7 @@ use nodesync_base::clock::Now;
 use nodesync_base::types::groups::{Action, Participant, ValuePart};
 use nodesync_base::types::{Failure, GroupId, Outcome, Reserved, StopReason};
 use nodesync_commands::record_bytes;
-use nodesync_script_runs::speculation::{LongValue, ValueSource, Work};
+use nodesync_script_runs::speculation::{LongValue, TransactionPart, ValueSource};
 
 use super::{Attempt, CALL_TIMEOUT, Phase, PhaseResult, participant};
 use crate::calls::{Context, OWN, Purpose};
@@ -75,7 +75,7 @@ impl Attempt {
     pub(super) fn begin_transfer(&mut self, cx: &mut Context<'_>, value: LongValue) -> PhaseResult {
         self.batch.has_long_value = true;
         // If the value of a later command did not fit, all earlier ones would have come in vain.
-        if !self.batch.is_alone && !is_one_command(&self.speculation().works) {
+        if !self.batch.is_alone && !is_one_command(&self.speculation().client_parts) {
             return Err(StopReason::Stuck);
         }
         let memory = &mut self.speculation().branches.memory;
@@ -258,11 +258,11 @@ impl Attempt {
     }
 }
 
-/// True if `works` is a single command, MULTI or script.
-fn is_one_command(works: &[Work]) -> bool {
-    match works {
-        [Work::Commands(commands)] => commands.len() == 1,
-        [Work::Job(job)] => job.steps.len() == 1,
+/// True if `client_parts` is a single command, MULTI or script.
+fn is_one_command(client_parts: &[TransactionPart]) -> bool {
+    match client_parts {
+        [TransactionPart::Commands(commands)] => commands.len() == 1,
+        [TransactionPart::Job(job)] => job.steps.len() == 1,
         _ => false,
     }
 }

@@ -43,7 +43,7 @@ pub enum InboxNext {
 
 impl InboxClient {
     pub(crate) fn new(shared: &Arc<Shared>, address: SocketAddr) -> Option<InboxClient> {
-        let client = shared.clients.enter(address, shared.places())?;
+        let client = shared.clients.enter(address, shared.client_slots())?;
         let driver = new_driver(shared, &client, false, None);
         Some(InboxClient { shared: Arc::clone(shared), client, driver, ticket: 0, open: None })
     }

@@ -17,15 +17,22 @@ use nodesync_client::tls::{Tls, Wire};
 
 use super::ServingLoop;
 use crate::clients::mailbox::{LoopMailbox, MovedClient, NewConnection};
-use crate::clients::strangers::{Place, Stranger};
-use crate::frontend::conn::{Conn, ConnClient, Stage};
+use crate::clients::unauthenticated::{ConnectionHandle, UnauthenticatedGuard};
+use crate::frontend::conn::{Conn, ConnClient, SocketStage};
 use crate::frontend::connection::{Caller, FIRST_BYTE_TIMEOUT, caller, leave};
-use crate::state::admission::{admit, certified_names, is_certified, is_crowded, is_strange};
+use crate::state::admission::{
+    admit, certified_names, is_certified, is_crowded, starts_unauthenticated,
+};
 use crate::state::shared::Shared;
 
 /// Registers a connection of a loop as unauthenticated.
-fn stranger(shared: &Shared, mailbox: &Arc<LoopMailbox>, key: usize, address: IpAddr) -> Stranger {
-    let place = Place::Loop { mailbox: Arc::clone(mailbox), key };
+fn login_guard(
+    shared: &Shared,
+    mailbox: &Arc<LoopMailbox>,
+    key: usize,
+    address: IpAddr,
+) -> UnauthenticatedGuard {
+    let place = ConnectionHandle::Loop { mailbox: Arc::clone(mailbox), key };
     shared.connections.await_login(Instant::now(), address, place)
 }
 
@@ -43,8 +50,8 @@ impl ServingLoop<'_> {
             return;
         }
         let conn = entry.insert(Conn::new(stream, tls, address, counted, until));
-        if is_strange(self.shared) {
-            conn.stranger = Some(stranger(self.shared, self.mailbox, key, address.ip()));
+        if starts_unauthenticated(self.shared) {
+            conn.login_guard = Some(login_guard(self.shared, self.mailbox, key, address.ip()));
         }
         if is_crowded {
             self.watched.watch(key);
@@ -53,7 +60,7 @@ impl ServingLoop<'_> {
 
     /// Adds a client that moves here from its own thread.
     pub(super) fn adopt(&mut self, registry: &Registry, moved: MovedClient) {
-        let MovedClient { connection, id, driver, held, is_stranger, request } = moved;
+        let MovedClient { connection, id, driver, held, is_unauthenticated, request } = moved;
         let client = self.shared.clients.get(id).expect("only its front end removes a client");
         let NewConnection { stream, tls, address, counted } = connection;
         let mut stream = TcpStream::from_std(stream);
@@ -73,15 +80,15 @@ impl ServingLoop<'_> {
         // A stop must wait for the replies that the client may still have.
         client.busy = Some(self.shared.clients.busy());
         let conn = self.conns.vacant_entry().insert(Conn::new(stream, tls, address, counted, None));
-        if is_stranger {
+        if is_unauthenticated {
             // The time limit for AUTH still counts from the client's arrival.
-            let place = Place::Loop { mailbox: Arc::clone(self.mailbox), key };
-            let stranger =
+            let place = ConnectionHandle::Loop { mailbox: Arc::clone(self.mailbox), key };
+            let login_guard =
                 self.shared.connections.await_login(client.client.since, address.ip(), place);
-            stranger.set_is_client(true);
-            conn.stranger = Some(stranger);
+            login_guard.set_is_client(true);
+            conn.login_guard = Some(login_guard);
         }
-        conn.stage = Stage::Client(Box::new(client));
+        conn.stage = SocketStage::Client(Box::new(client));
         // Try a read: the system does not report bytes that TLS has decrypted already.
         conn.is_readable = true;
         if conn.has_left_while_blocked() {
@@ -101,15 +108,16 @@ impl ServingLoop<'_> {
                     conn.is_readable = false;
                     // A handshake must end in time, also on a node without a password.
                     match conn.tls.as_ref().map(Tls::is_handshaking) {
-                        Some(true) if conn.stranger.is_none() => {
+                        Some(true) if conn.login_guard.is_none() => {
                             let ip = conn.address.ip();
-                            conn.stranger = Some(stranger(self.shared, self.mailbox, key, ip));
+                            conn.login_guard =
+                                Some(login_guard(self.shared, self.mailbox, key, ip));
                         }
                         Some(false)
-                            if !is_strange(self.shared)
+                            if !starts_unauthenticated(self.shared)
                                 || is_certified(self.shared, conn.tls.as_ref()) =>
                         {
-                            conn.stranger = None
+                            conn.login_guard = None
                         }
                         _ => {}
                     }
@@ -131,14 +139,15 @@ impl ServingLoop<'_> {
         match admit(self.shared, conn.stream.as_fd(), &mut wire, conn.address, names) {
             Some((client, driver)) => {
                 client.set_place(self.mailbox, key);
-                match &conn.stranger {
-                    Some(stranger) if !driver.profile().is_authenticated => {
-                        stranger.set_is_client(true)
+                match &conn.login_guard {
+                    Some(login_guard) if !driver.profile().is_authenticated => {
+                        login_guard.set_is_client(true)
                     }
-                    _ => conn.stranger = None,
+                    _ => conn.login_guard = None,
                 }
                 let clients = &self.shared.clients;
-                conn.stage = Stage::Client(Box::new(ConnClient::new(clients, client, driver)));
+                conn.stage =
+                    SocketStage::Client(Box::new(ConnClient::new(clients, client, driver)));
                 self.ready.push(key);
             }
             None => self.linger(key),

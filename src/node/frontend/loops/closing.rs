@@ -11,10 +11,10 @@ use std::net::Shutdown;
 use nodesync_client::tls::Wire;
 
 use super::ServingLoop;
-use crate::clients::lingering::{Lingering, Lingers};
-use crate::clients::mailbox::Eviction;
-use crate::clients::strangers::TOO_MANY_CLIENTS;
-use crate::frontend::conn::{Awaits, Conn, Stage};
+use crate::clients::lingering::{LingerState, Lingering};
+use crate::clients::mailbox::CloseRequest;
+use crate::clients::unauthenticated::TOO_MANY_CLIENTS;
+use crate::frontend::conn::{Awaits, Conn, SocketStage};
 use crate::frontend::connection::{leave, speaks_first};
 
 /// The most reads from an unauthenticated connection before it is closed.
@@ -25,11 +25,15 @@ impl ServingLoop<'_> {
     ///
     /// There is no time to linger, because its slot is needed. But its input is read: unread bytes
     /// would turn the close into a reset, which loses the reason.
-    pub(super) fn evict(&mut self, eviction: &Eviction) {
+    pub(super) fn evict(&mut self, eviction: &CloseRequest) {
         let Some(conn) = self.conns.get_mut(eviction.key) else { return };
-        if conn.stranger.as_ref().is_some_and(|stranger| stranger.number == eviction.number) {
+        if conn
+            .login_guard
+            .as_ref()
+            .is_some_and(|login_guard| login_guard.number == eviction.number)
+        {
             let mut lingering = Lingering::begin();
-            let mut drop_more = || lingering.read_on(&mut conn.stream) == Lingers::Readable;
+            let mut drop_more = || lingering.read_on(&mut conn.stream) == LingerState::Readable;
             let _ = (0..EVICTED_READS).all(|_| drop_more());
             self.dismiss(eviction.key, eviction.reason);
         }
@@ -38,7 +42,7 @@ impl ServingLoop<'_> {
     /// Closes a connection. First sends `reason`, unless the other end may be expecting TLS.
     fn dismiss(&mut self, key: usize, reason: &[u8]) {
         let Some(conn) = self.conns.get_mut(key) else { return };
-        let is_silent = matches!(conn.stage, Stage::New(_)) && conn.tls.is_none();
+        let is_silent = matches!(conn.stage, SocketStage::New(_)) && conn.tls.is_none();
         if !is_silent || speaks_first(self.shared) {
             Wire::new(&conn.stream, &mut conn.tls).end_with(reason);
         }
@@ -49,9 +53,9 @@ impl ServingLoop<'_> {
     /// they have sent their whole request.
     pub(super) fn drop_input(&mut self, key: usize) {
         let Some(conn) = self.conns.get_mut(key) else { return };
-        let Stage::Client(client) = &mut conn.stage else { return };
+        let SocketStage::Client(client) = &mut conn.stage else { return };
         let lingers = client.lingering.read_on(&mut conn.stream);
-        conn.is_readable = lingers == Lingers::Readable;
+        conn.is_readable = lingers == LingerState::Readable;
         if conn.is_readable {
             self.ready.push(key);
         }
@@ -71,7 +75,7 @@ impl ServingLoop<'_> {
         for (key, id) in evicted {
             let Some(conn) = self.conns.get_mut(key) else { continue };
             conn.unpark_if(id, &self.shared.clients);
-            let Stage::Client(client) = &mut conn.stage else { continue };
+            let SocketStage::Client(client) = &mut conn.stage else { continue };
             // If the client has left, its key may belong to another client.
             if client.client.id != id {
                 continue;
@@ -88,7 +92,7 @@ impl ServingLoop<'_> {
     /// Closes a connection whose deadline has passed.
     pub(super) fn time_out(&mut self, key: usize) {
         match self.conns.get(key) {
-            Some(Conn { stage: Stage::New(_), .. }) => self.dismiss(key, TOO_MANY_CLIENTS),
+            Some(Conn { stage: SocketStage::New(_), .. }) => self.dismiss(key, TOO_MANY_CLIENTS),
             _ => self.remove(key),
         }
     }
@@ -97,8 +101,8 @@ impl ServingLoop<'_> {
     /// connection stays registered, because its slot may be needed meanwhile.
     pub(super) fn linger(&mut self, key: usize) {
         let Some(conn) = self.conns.get_mut(key) else { return };
-        let mut before = mem::replace(&mut conn.stage, Stage::Lingering(Lingering::begin()));
-        conn.stranger.iter().for_each(|stranger| stranger.set_is_client(false));
+        let mut before = mem::replace(&mut conn.stage, SocketStage::Lingering(Lingering::begin()));
+        conn.login_guard.iter().for_each(|login_guard| login_guard.set_is_client(false));
         Wire::new(&conn.stream, &mut conn.tls).end();
         let has_shut_down = conn.stream.shutdown(Shutdown::Write).is_ok();
         self.leave(key, &mut before);
@@ -110,8 +114,8 @@ impl ServingLoop<'_> {
     }
 
     /// Removes the client of a connection from the registry.
-    fn leave(&mut self, key: usize, stage: &mut Stage) {
-        if let Stage::Client(client) = stage {
+    fn leave(&mut self, key: usize, stage: &mut SocketStage) {
+        if let SocketStage::Client(client) = stage {
             if client.requests > 0 {
                 self.shared.coalescer.lock().forget(self.client(key));
             }

@@ -14,7 +14,7 @@ use nodesync_client::tls::Wire;
 
 use super::{AfterWrite, ServingLoop};
 use crate::clients::lingering::Lingering;
-use crate::frontend::conn::{Awaits, Flushed, Stage, Unread};
+use crate::frontend::conn::{Awaits, Flushed, SocketStage, Unread};
 
 /// Once a client has got more than this in one turn, the other clients go first.
 const TURN_BYTES_MAX: usize = 512 << 10;
@@ -59,7 +59,7 @@ impl ServingLoop<'_> {
     /// Writes a client's output. True if the connection can continue at once.
     fn write(&mut self, key: usize, then: AfterWrite, output: &mut TurnOutput) -> bool {
         let Some(conn) = self.conns.get_mut(key) else { return false };
-        let Stage::Client(client) = &mut conn.stage else { return false };
+        let SocketStage::Client(client) = &mut conn.stage else { return false };
         let is_closing = then == AfterWrite::Close;
         if !is_closing {
             client.take_pushes();
@@ -125,7 +125,7 @@ impl ServingLoop<'_> {
     /// continue at once.
     fn keep_unread(&mut self, key: usize, then: AfterWrite, output: &TurnOutput) -> bool {
         let Some(conn) = self.conns.get_mut(key) else { return false };
-        let Stage::Client(client) = &mut conn.stage else { return false };
+        let SocketStage::Client(client) = &mut conn.stage else { return false };
         let is_over = client.charge.pause(&mut client.driver, true);
         let ends = client.driver.buffer_unread(self.shared.clients.memory.unread_max());
         if then == AfterWrite::AwaitRuns {
@@ -148,7 +148,7 @@ impl ServingLoop<'_> {
     /// Writes the rest of a client's replies, because the socket is writable again.
     pub(super) fn write_on(&mut self, key: usize, is_closing: bool) {
         let Some(conn) = self.conns.get_mut(key) else { return };
-        let Stage::Client(client) = &mut conn.stage else { return };
+        let SocketStage::Client(client) = &mut conn.stage else { return };
         match client.flush(&mut Wire::new(&conn.stream, &mut conn.tls)) {
             // The socket was full after all. The same event may have reported bytes to read.
             Ok(Flushed::Blocked) if client.unread != Unread::Block => {

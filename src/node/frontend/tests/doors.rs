@@ -12,7 +12,7 @@ use tempfile::TempDir;
 
 use super::{connect, request};
 use crate::Node;
-use crate::clients::strangers::LOGIN_TIMEOUT;
+use crate::clients::unauthenticated::LOGIN_TIMEOUT;
 use crate::state::shared::Shared;
 use crate::tests::harness::{start, wait_until_it_serves};
 use crate::tests::time::eventually;

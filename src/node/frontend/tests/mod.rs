@@ -18,13 +18,13 @@ use std::thread::scope;
 use std::time::{Duration, Instant};
 
 use nodesync_base::rng::Rng;
-use nodesync_protocol::{Listening, Push, Reply};
+use nodesync_protocol::{Push, Reply, SubscriptionChange};
 use nodesync_service::NodeCommands;
 use socket2::SockRef;
 
 use super::view::{ClientView, TurnTime};
 use crate::Node;
-use crate::clients::pushes::Said;
+use crate::clients::pushes::SharedPush;
 use crate::config::Config;
 use crate::state::shared::Shared;
 use crate::tests::harness::{config, start_as, wait_until_it_serves};
@@ -363,9 +363,10 @@ fn a_message_waits_for_the_reply_that_begins_its_topic() {
     let node = start_loop(scratch.path(), WAIT_MAX);
     let shared = &node.shared;
     let client = shared.clients.enter("127.0.0.1:1".parse().unwrap(), 1).unwrap();
-    client.tell(&Said::new(Push::new(Reply::OK), &shared.clients.memory), 0);
+    client.tell(&SharedPush::new(Push::new(Reply::OK), &shared.clients.memory), 0);
     let heard_before_the_reply = |begins| {
-        let (mut count, listening) = (0, Listening { begins, ..Listening::default() });
+        let (mut count, listening) =
+            (0, SubscriptionChange { begins, ..SubscriptionChange::default() });
         ClientView { shared, client: &client, turn: TurnTime::begin(shared) }
             .listen(&listening, &mut |_| count += 1);
         count

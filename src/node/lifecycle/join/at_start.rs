@@ -10,7 +10,7 @@ use nodesync_base::types::{Members, NodeId};
 use nodesync_client::tls::Certificates;
 
 use super::PAUSE;
-use super::request::{Obstacle, Requests, is_same_place};
+use super::request::{JoinClient, JoinError, is_same_place};
 use crate::config::{Config, PeerAddress};
 use crate::threading::stop::Fatal;
 
@@ -21,7 +21,7 @@ const NEWS_TIMEOUT: Duration = Duration::from_secs(2);
 const JOIN_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// How an empty node with `--join` starts.
-pub enum Entrance {
+pub enum JoinOutcome {
     /// The cluster has added the node, and these are its members.
     Added(Members),
     /// The cluster lists the node already, beside these peers.
@@ -37,7 +37,7 @@ pub fn founders(
     certificates: &Certificates,
     at: &PeerAddress,
 ) -> Result<Vec<NodeId>, Fatal> {
-    retry(|_| Requests { config, certificates }.founders(at))
+    retry(|_| JoinClient { config, certificates }.founders(at))
 }
 
 /// Makes this node a member of the cluster of `at`, unless it is one.
@@ -49,9 +49,9 @@ pub fn enter(
     certificates: &Certificates,
     at: &PeerAddress,
     directory: u64,
-) -> Result<Entrance, Fatal> {
+) -> Result<JoinOutcome, Fatal> {
     log::info!(target: "NodeSync", "Asking {} to let this node in", at.address());
-    let requests = Requests { config, certificates };
+    let requests = JoinClient { config, certificates };
     retry(|attempt| {
         // A user who may join need not have the right to list the members.
         let members = requests.members(at).unwrap_or_default();
@@ -63,25 +63,25 @@ pub fn enter(
             && !peers.is_empty()
             && is_same_place(&listed.address(), &requests.own_address(at)?)
         {
-            return Ok(Entrance::Listed(peers));
+            return Ok(JoinOutcome::Listed(peers));
         }
         // Retries go round the members: after a restore, `at` may itself wait to be added, and so
         // wait for this node.
         let asked = peers.get(attempt % (peers.len() + 1)).filter(|_| attempt > 0).unwrap_or(at);
-        requests.request_membership(asked, directory).map(Entrance::Added)
+        requests.request_membership(asked, directory).map(JoinOutcome::Added)
     })
 }
 
 /// Repeats `attempt`, which gets its number, while it fails for a transient reason. Logs each
 /// reason once.
-fn retry<T>(mut attempt: impl FnMut(usize) -> Result<T, Obstacle>) -> Result<T, Fatal> {
+fn retry<T>(mut attempt: impl FnMut(usize) -> Result<T, JoinError>) -> Result<T, Fatal> {
     let (begun, mut logged, mut number) = (Instant::now(), BTreeSet::new(), 0);
     loop {
         let why = match attempt(number) {
             Ok(answer) => return Ok(answer),
-            Err(Obstacle::Passing(why)) => why,
-            Err(Obstacle::IdIsTaken(why)) if begun.elapsed() < NEWS_TIMEOUT => why,
-            Err(Obstacle::IdIsTaken(why) | Obstacle::Refused(why)) => {
+            Err(JoinError::Passing(why)) => why,
+            Err(JoinError::IdIsTaken(why)) if begun.elapsed() < NEWS_TIMEOUT => why,
+            Err(JoinError::IdIsTaken(why) | JoinError::Refused(why)) => {
                 return Err(Fatal::Config(why));
             }
         };

@@ -14,7 +14,7 @@ use crate::config::{Config, PeerAddress};
 use crate::peers::group_handshake::connect_as_client;
 
 /// Why a request has failed, as a clause that names the asked node.
-pub enum Obstacle {
+pub enum JoinError {
     /// The cause is transient, such as an election or a node that is down.
     Passing(String),
     /// This node's id belongs to a member. The asked node may not know of its removal yet.
@@ -23,22 +23,23 @@ pub enum Obstacle {
     Refused(String),
 }
 
-impl Obstacle {
+impl JoinError {
     pub fn into_text(self) -> String {
-        let (Obstacle::Passing(text) | Obstacle::IdIsTaken(text) | Obstacle::Refused(text)) = self;
+        let (JoinError::Passing(text) | JoinError::IdIsTaken(text) | JoinError::Refused(text)) =
+            self;
         text
     }
 }
 
 /// The settings with which this node calls a member.
-pub struct Requests<'a> {
+pub struct JoinClient<'a> {
     pub config: &'a Config,
     pub certificates: &'a Certificates,
 }
 
-impl Requests<'_> {
+impl JoinClient<'_> {
     /// The founders of the cluster that `at` belongs to.
-    pub fn founders(&self, at: &PeerAddress) -> Result<Vec<NodeId>, Obstacle> {
+    pub fn founders(&self, at: &PeerAddress) -> Result<Vec<NodeId>, JoinError> {
         let reply = self.call(at, &["MEMBER", "FOUNDERS"])?;
         let Reply::Array(items) = &reply else { return Err(unexpected(at, &reply)) };
         let [Reply::Bulk(cluster), ids @ ..] = &items[..] else {
@@ -46,7 +47,7 @@ impl Requests<'_> {
         };
         let (cluster, own) = (String::from_utf8_lossy(cluster), &self.config.cluster);
         if cluster != *own {
-            return Err(Obstacle::Refused(format!(
+            return Err(JoinError::Refused(format!(
                 "{} belongs to cluster \"{cluster}\", and this node is started for \"{own}\": see \
                  --cluster",
                 at.address()
@@ -56,7 +57,7 @@ impl Requests<'_> {
     }
 
     /// The members that `at` knows. Before its cluster is founded, these are the founders.
-    pub fn members(&self, at: &PeerAddress) -> Result<Vec<PeerAddress>, Obstacle> {
+    pub fn members(&self, at: &PeerAddress) -> Result<Vec<PeerAddress>, JoinError> {
         let reply = self.call(at, &["MEMBER", "LIST"])?;
         let member = |row: &Reply| {
             let Reply::Array(cells) = row else { return None };
@@ -79,7 +80,7 @@ impl Requests<'_> {
         &self,
         at: &PeerAddress,
         directory: u64,
-    ) -> Result<Members, Obstacle> {
+    ) -> Result<Members, JoinError> {
         let (id, directory) = (self.config.id.to_string(), directory.to_string());
         let verb = if self.config.joins_as_standby { "JOINSTANDBY" } else { "JOIN" };
         let reply = self.call(at, &["MEMBER", verb, &id, &directory, &self.own_address(at)?])?;
@@ -88,7 +89,7 @@ impl Requests<'_> {
     }
 
     /// The address at which the other nodes reach this one.
-    pub fn own_address(&self, at: &PeerAddress) -> Result<String, Obstacle> {
+    pub fn own_address(&self, at: &PeerAddress) -> Result<String, JoinError> {
         let config = self.config;
         let advertised = config.advertise.as_ref();
         let port = advertised.and_then(|address| address.port).unwrap_or(config.port);
@@ -106,7 +107,7 @@ impl Requests<'_> {
         Ok(join_host_port(&host, port))
     }
 
-    fn call(&self, at: &PeerAddress, words: &[&str]) -> Result<Reply, Obstacle> {
+    fn call(&self, at: &PeerAddress, words: &[&str]) -> Result<Reply, JoinError> {
         let connected = connect_as_client(self.config, self.certificates, at);
         let reply = connected.and_then(|mut member| member.call(words));
         let text = match reply {
@@ -116,13 +117,13 @@ impl Requests<'_> {
         };
         let refusal = |why: &str| format!("{} refuses: {why}", at.address());
         Err(match text.strip_prefix("ERR ") {
-            Some(why) if why.contains("is a member already") => Obstacle::IdIsTaken(refusal(why)),
+            Some(why) if why.contains("is a member already") => JoinError::IdIsTaken(refusal(why)),
             // An older release does not know JOINSTANDBY.
             Some(why) if why.starts_with("unknown subcommand") => {
-                Obstacle::Refused(refusal(&Unchangeable::NeedsLevel(Level::STANDBY).to_string()))
+                JoinError::Refused(refusal(&Unchangeable::NeedsLevel(Level::STANDBY).to_string()))
             }
-            Some(why) => Obstacle::Refused(refusal(why)),
-            None if text.starts_with("NOAUTH") => Obstacle::Refused(refusal(&text)),
+            Some(why) => JoinError::Refused(refusal(why)),
+            None if text.starts_with("NOAUTH") => JoinError::Refused(refusal(&text)),
             None => passing(at, &text),
         })
     }
@@ -142,10 +143,10 @@ fn node_id(reply: &Reply) -> Option<NodeId> {
     u32::try_from(*id).ok().map(NodeId)
 }
 
-fn passing(at: &PeerAddress, why: &str) -> Obstacle {
-    Obstacle::Passing(format!("{} does not let this node in: {why}", at.address()))
+fn passing(at: &PeerAddress, why: &str) -> JoinError {
+    JoinError::Passing(format!("{} does not let this node in: {why}", at.address()))
 }
 
-fn unexpected(at: &PeerAddress, reply: &Reply) -> Obstacle {
+fn unexpected(at: &PeerAddress, reply: &Reply) -> JoinError {
     passing(at, &format!("it gives an unexpected answer, {reply:?}"))
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use nodesync_base::clock::wall_micros;
 use nodesync_base::types::{Consistency, NodeId};
-use nodesync_protocol::{Condition, Reply, Shard, ShardNode, ShardQuery, Topology};
+use nodesync_protocol::{NodeHealth, Reply, Shard, ShardNode, ShardQuery, Topology};
 use nodesync_raft::replica::{PeerStatus, RoleName, Status};
 
 use super::groups::{GroupView, groups};
@@ -36,9 +36,9 @@ pub fn answer(shared: &Shared, question: ShardQuery) -> Reply {
 }
 
 /// The condition of a node that is not heard.
-fn silent(status: &Status) -> Condition {
+fn silent(status: &Status) -> NodeHealth {
     // Only a majority knows that a silent node has failed. Without one, this node may be cut off.
-    if status.quorum { Condition::Fail } else { Condition::Suspected }
+    if status.quorum { NodeHealth::Fail } else { NodeHealth::Suspected }
 }
 
 /// The members of this node's group, sorted by id.
@@ -62,7 +62,7 @@ fn own_shard(shared: &Shared, status: &Status, group: &GroupView, groups: &[Grou
 /// The member of this node's group to which clients should send their writes.
 fn master(shared: &Shared, status: &Status, nodes: &[ShardNode], groups: &[GroupView]) -> NodeId {
     let serves = |id: &NodeId| {
-        nodes.iter().any(|node| node.id == *id && node.condition == Condition::Online)
+        nodes.iter().any(|node| node.id == *id && node.condition == NodeHealth::Online)
     };
     // A node that hears a serving group is not cut off, so its silent peers are probably dead.
     // node-redis connects to every master first, so a dead master would keep it from the serving
@@ -89,7 +89,7 @@ fn master(shared: &Shared, status: &Status, nodes: &[ShardNode], groups: &[Group
 
 /// Another group as a shard, by its latest description. `silent` is the condition of a node that is
 /// not heard.
-fn other_shard(group: &GroupView, silent: Condition) -> Shard {
+fn other_shard(group: &GroupView, silent: NodeHealth) -> Shard {
     let is_alive = |id: &NodeId| group.state != "silent" && !group.away.contains(id);
     let should_lead = |id: &NodeId| !group.roster.standbys.contains(id);
     let silence_ms = |silence: Duration| u64::try_from(silence.as_millis()).unwrap_or(u64::MAX);
@@ -97,7 +97,7 @@ fn other_shard(group: &GroupView, silent: Condition) -> Shard {
     let node = |(id, address): &(NodeId, String)| {
         let (host, port) = address.rsplit_once(':').unwrap_or_default();
         let (host, port) = (host.trim_matches(['[', ']']).into(), port.parse().unwrap_or(0));
-        let condition = if is_alive(id) { Condition::Online } else { silent };
+        let condition = if is_alive(id) { NodeHealth::Online } else { silent };
         // A description has one index for the whole group.
         ShardNode {
             id: *id,
@@ -128,7 +128,7 @@ fn own_node(shared: &Shared, status: &Status) -> ShardNode {
     let (host, port) = address(shared, shared.id);
     let is_loading =
         status.role == RoleName::Joining || status.is_outgrown || shared.core.awaited().is_some();
-    let condition = if is_loading { Condition::Loading } else { Condition::Online };
+    let condition = if is_loading { NodeHealth::Loading } else { NodeHealth::Online };
     ShardNode {
         id: shared.id,
         host,
@@ -141,13 +141,13 @@ fn own_node(shared: &Shared, status: &Status) -> ShardNode {
     }
 }
 
-fn peer_node(shared: &Shared, peer: &PeerStatus, silent: Condition) -> ShardNode {
+fn peer_node(shared: &Shared, peer: &PeerStatus, silent: NodeHealth) -> ShardNode {
     let (host, port) = address(shared, peer.id);
     // Clients must not read from a standby whose data get older and older.
     let condition = match (peer.alive, peer.voter && !peer.is_outgrown) {
         (false, _) => silent,
-        (true, false) => Condition::Loading,
-        (true, true) => Condition::Online,
+        (true, false) => NodeHealth::Loading,
+        (true, true) => NodeHealth::Online,
     };
     let silence_ms = u64::try_from(shared.silence(peer.id).as_millis()).unwrap_or(u64::MAX);
     let heard_ms = now_ms().saturating_sub(silence_ms);

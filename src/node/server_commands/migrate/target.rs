@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 
 use nodesync_client::encode;
 use nodesync_client::tls::{Tls, Wire};
-use nodesync_protocol::{Migration, Reply};
+use nodesync_protocol::{MigrateRequest, Reply};
 
 use crate::clients::registry::ConnectedClient;
 use crate::state::shared::Shared;
@@ -55,7 +55,7 @@ impl<'a> TargetConnection<'a> {
     pub fn connect(
         shared: &'a Shared,
         client: &'a ConnectedClient,
-        migration: &Migration,
+        migration: &MigrateRequest,
     ) -> Result<TargetConnection<'a>, Reply> {
         let mut target = TargetConnection::dial(shared, client, migration).map_err(|error| {
             Reply::error(format!("IOERR error or timeout connecting to the target: {error}"))
@@ -75,9 +75,9 @@ impl<'a> TargetConnection<'a> {
     fn dial(
         shared: &'a Shared,
         client: &'a ConnectedClient,
-        migration: &Migration,
+        migration: &MigrateRequest,
     ) -> io::Result<TargetConnection<'a>> {
-        let Migration { host, port, timeout, .. } = migration;
+        let MigrateRequest { host, port, timeout, .. } = migration;
         let mut dialled = Err(ErrorKind::NotFound.into());
         for address in (host.as_str(), *port).to_socket_addrs()? {
             dialled = TcpStream::connect_timeout(&address, CONNECT_TIMEOUT_MAX.min(*timeout));

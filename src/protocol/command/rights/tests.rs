@@ -47,11 +47,11 @@ fn no_command_reaches_a_key_or_a_channel_of_others() {
         let (key_words, channel_words) = with_request(spec, 0, words);
         // The keys of SPUBLISH are channels.
         for place in key_words.into_iter().filter(|_| spec.channels.is_none()) {
-            is_refused(place, Reason::Key);
+            is_refused(place, DenialReason::Key);
             keys += 1;
         }
         for place in channel_words {
-            is_refused(place, Reason::Channel);
+            is_refused(place, DenialReason::Channel);
             channels += 1;
         }
     }

@@ -65,7 +65,8 @@ impl Coordinator {
                 .map(|(command, bytes)| stage.execute(command, bytes).unwrap())
                 .collect();
             let copies = branches.guessed_keys(&calls, 1).into_iter().filter_map(copy).collect();
-            let report = Executed { time, results, read_set: stage.read_set().to_vec(), copies };
+            let report =
+                BranchReport { time, results, read_set: stage.read_set().to_vec(), copies };
             branches.take(group, &calls, report).unwrap();
         }
     }

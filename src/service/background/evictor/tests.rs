@@ -71,8 +71,8 @@ impl Leader {
         let store = self.writer.store();
         let pressure = MemoryPressure { limit, drained: store.latest() };
         match self.evictor.next(Level::NEWEST, Some(pressure), &store) {
-            Sweep::Ask(commands) => Some(commands.into()),
-            Sweep::Sleep(_) => None,
+            BackgroundStep::Ask(commands) => Some(commands.into()),
+            BackgroundStep::Sleep(_) => None,
         }
     }
 

@@ -15,18 +15,18 @@ use nodesync_protocol::BlockingPop;
 
 use super::returns::put_back;
 use super::{
-    BATCH, BlockedId, FIRST_POP_AFTER, PendingRequest, PopState, Popped, RETRY_AFTER, Served,
+    BATCH, BlockedId, FIRST_POP_AFTER, PendingRequest, PopState, PopWakeups, Popped, RETRY_AFTER,
     WaitingPops,
 };
 use crate::completion::{Answer, Ticket};
 
 impl<L> WaitingPops<L> {
     /// Handles the answer to the request with this ticket.
-    pub fn answered(&mut self, now: Now, ticket: Ticket, mut answer: Answer) -> Served<L>
+    pub fn answered(&mut self, now: Now, ticket: Ticket, mut answer: Answer) -> PopWakeups<L>
     where
         L: Clone,
     {
-        let mut served = Served { woken: Vec::new(), doubtful: 0 };
+        let mut served = PopWakeups { woken: Vec::new(), doubtful: 0 };
         if ticket == BATCH {
             self.end_batch(&mut answer);
         }

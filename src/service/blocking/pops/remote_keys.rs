@@ -12,7 +12,7 @@ use nodesync_base::types::{Awaited, Key};
 pub type Wants = Vec<(Awaited, Now)>;
 
 /// An owner's report on a key: the number of elements, for some of the kinds that clients await.
-pub type Counts = Vec<(Awaited, u64)>;
+pub type ElementCounts = Vec<(Awaited, u64)>;
 
 /// The watches that this node has asked for, and the reports that it has not used yet.
 #[derive(Debug, Default)]
@@ -20,7 +20,7 @@ pub(super) struct RemoteKeys {
     /// A report ends a watch, and empties its wants. The key stays here, because a change of the
     /// wants may have crossed the report and begun another watch.
     watched: BTreeMap<Key, Wants>,
-    reports: BTreeMap<Key, Counts>,
+    reports: BTreeMap<Key, ElementCounts>,
 }
 
 impl RemoteKeys {
@@ -30,7 +30,7 @@ impl RemoteKeys {
     }
 
     /// Stores a report. False if no client waits for the key any more.
-    pub fn add_report(&mut self, key: &Key, counts: Counts) -> bool {
+    pub fn add_report(&mut self, key: &Key, counts: ElementCounts) -> bool {
         let Some(wants) = self.watched.get_mut(key) else { return false };
         wants.clear();
         self.reports.insert(key.clone(), counts);
@@ -38,7 +38,7 @@ impl RemoteKeys {
     }
 
     /// Takes out the latest report on a key.
-    pub fn take_report(&mut self, key: &Key) -> Option<Counts> {
+    pub fn take_report(&mut self, key: &Key) -> Option<ElementCounts> {
         self.reports.remove(key)
     }
 

@@ -8,10 +8,10 @@ use nodesync_commands::table::{Args, Reply, Span};
 use nodesync_protocol::command;
 use nodesync_protocol::connection::state::ConnState;
 use nodesync_protocol::framing::Protocol;
-use nodesync_protocol::framing::inline::Inline;
+use nodesync_protocol::framing::inline::InlineParser;
 use nodesync_protocol::framing::input::{IDLE_BYTES, InputBuffer, KEEP_BYTES};
-use nodesync_protocol::framing::line::{BadLine, Lines};
-use nodesync_protocol::framing::resp::{BadRequest, Parser, Rest, TooLong};
+use nodesync_protocol::framing::line::{BadLine, LineParser};
+use nodesync_protocol::framing::resp::{BadRequest, DiscardedRequest, Parser, TooLong};
 
 use self::first_lines::{FirstLines, Speaker};
 
@@ -25,13 +25,13 @@ pub(crate) struct RequestReader {
     input: InputBuffer,
     words: Vec<Span>,
     parser: Parser,
-    inline: Inline,
-    lines: Lines,
+    inline: InlineParser,
+    lines: LineParser,
     first_lines: FirstLines,
     /// How long to wait for more of the first lines, while their sender is not known.
     awaits_lines: Option<Duration>,
     /// The rest of a refused request, and the reply to it.
-    refused: Option<(Rest, Reply)>,
+    refused: Option<(DiscardedRequest, Reply)>,
     has_ended: bool,
 }
 
@@ -180,7 +180,7 @@ impl RequestReader {
     }
 
     /// Its parsed length, and the rest that a refusal must skip.
-    pub fn rest(&self) -> Option<(usize, Rest)> {
+    pub fn rest(&self) -> Option<(usize, DiscardedRequest)> {
         self.parser.rest()
     }
 
@@ -206,7 +206,7 @@ impl RequestReader {
     }
 
     /// Begins to skip the rest of a request whose beginning is consumed.
-    pub fn refuse(&mut self, rest: Rest, reply: Reply) {
+    pub fn refuse(&mut self, rest: DiscardedRequest, reply: Reply) {
         debug_assert!(self.words.is_empty());
         self.refused = Some((rest, reply));
     }

@@ -10,7 +10,7 @@ pub mod writer;
 
 use nodesync_base::types::{NodeId, Outcome, Rejected, Reserved, Unserved, Value};
 use nodesync_commands::table::{Args, Reply, ReplyShape};
-use nodesync_protocol::command::{CommandSpec, NodeRequest, Response};
+use nodesync_protocol::command::{CommandSpec, HandlerResponse, NodeRequest};
 use nodesync_protocol::connection::state::ConnState;
 use nodesync_protocol::framing::Protocol;
 use nodesync_protocol::framing::output::Output;
@@ -200,11 +200,11 @@ impl Responder {
     }
 
     /// Writes a reply, or keeps the question whose answer it needs.
-    fn respond(&mut self, response: Response, conn: &mut ConnState) {
+    fn respond(&mut self, response: HandlerResponse, conn: &mut ConnState) {
         debug_assert!(self.question.is_none(), "an earlier reply waits for its answer");
         match response {
-            Response::Now(reply, shape) => self.put_audited(shape, reply, conn),
-            Response::Ask(question, shape) => self.question = Some((question, shape)),
+            HandlerResponse::Now(reply, shape) => self.put_audited(shape, reply, conn),
+            HandlerResponse::Submit(question, shape) => self.question = Some((question, shape)),
         }
     }
 
@@ -253,8 +253,8 @@ impl Responder {
     }
 
     /// Takes the next step of the reply to EXEC.
-    fn continue_exec(&mut self, reply: ExecReply, response: Response, conn: &mut ConnState) {
-        if matches!(response, Response::Ask(..)) {
+    fn continue_exec(&mut self, reply: ExecReply, response: HandlerResponse, conn: &mut ConnState) {
+        if matches!(response, HandlerResponse::Submit(..)) {
             self.await_answer(Box::new(reply));
         } else if reply.is_barrier()
             && let Some(exec) = conn.calls.run.shown.last_mut()
@@ -281,7 +281,7 @@ impl Responder {
 
     /// Writes a message now.
     pub(crate) fn put_push(&mut self, push: &Push, conn: &ConnState) {
-        if !push.is_invalidation() || conn.hears_of_changes() {
+        if !push.is_invalidation() || conn.can_receive_invalidations() {
             self.writer.put_push(push.encoded(conn.profile.protocol));
         }
     }

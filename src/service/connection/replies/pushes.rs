@@ -15,7 +15,7 @@ use std::ops::Range;
 use nodesync_base::types::{Database, Index, Key};
 use nodesync_commands::Command;
 use nodesync_commands::table::ReplyShape;
-use nodesync_protocol::Listening;
+use nodesync_protocol::SubscriptionChange;
 use nodesync_protocol::connection::state::ConnState;
 use nodesync_protocol::framing::push::Push;
 
@@ -177,7 +177,7 @@ impl Connection {
     }
 
     /// The change of the node's tables that ends all subscriptions, because the client leaves.
-    pub fn last_listening(&self) -> Listening {
-        self.state.last_listening()
+    pub fn unsubscribe_all_change(&self) -> SubscriptionChange {
+        self.state.unsubscribe_all_change()
     }
 }

@@ -4,7 +4,7 @@
 use nodesync_base::types::{Database, KeyState, Outcome, Unknown, Unserved};
 use nodesync_commands::Watch;
 use nodesync_commands::table::{Args, Reply, ReplyShape};
-use nodesync_protocol::command::{CommandSpecExt, NodeRequest, Response, TABLE};
+use nodesync_protocol::command::{CommandSpecExt, HandlerResponse, NodeRequest, TABLE};
 use nodesync_protocol::connection::state::ConnState;
 use nodesync_protocol::framing::{Protocol, line, resp};
 
@@ -173,10 +173,12 @@ impl Responder {
                 Action::Reply(reply) => self.put(ReplyShape::Plain, reply, conn),
                 Action::Call { spec, request, words, has_return } => {
                     match spec.run(Args::new(&request, &words), conn, TABLE) {
-                        Ok(Response::Now(reply, ReplyShape::Status)) if !has_return => {
-                            self.respond(Response::plain(reply), conn);
+                        Ok(HandlerResponse::Now(reply, ReplyShape::Status)) if !has_return => {
+                            self.respond(HandlerResponse::plain(reply), conn);
                         }
-                        response => self.respond(response.unwrap_or_else(Response::plain), conn),
+                        response => {
+                            self.respond(response.unwrap_or_else(HandlerResponse::plain), conn)
+                        }
                     }
                 }
                 Action::Exec(reply) => self.reply_to_exec(*reply, Outcome::All(Vec::new()), conn),
@@ -185,7 +187,7 @@ impl Responder {
                 Action::EndFormerTracking => {
                     conn.former_trackings -= 1;
                     self.respond(
-                        Response::Ask(NodeRequest::EndFormerTracking, ReplyShape::Plain),
+                        HandlerResponse::Submit(NodeRequest::EndFormerTracking, ReplyShape::Plain),
                         conn,
                     );
                 }
@@ -197,7 +199,10 @@ impl Responder {
     /// Answers the OFF after this number of commands. A later ON or OFF may have superseded it.
     fn end_tracking(&mut self, number: u64, conn: &mut ConnState) {
         if conn.ending_tracking.as_ref().is_some_and(|it| it.1 == number) {
-            self.respond(Response::Ask(NodeRequest::Track(None), ReplyShape::Plain), conn);
+            self.respond(
+                HandlerResponse::Submit(NodeRequest::Track(None), ReplyShape::Plain),
+                conn,
+            );
         } else {
             self.put(ReplyShape::Plain, Reply::OK, conn);
         }

@@ -4,7 +4,7 @@ use nodesync_base::types::{RemoteReply, ReplyId, Reserved, Value};
 use nodesync_commands::table::{Reply, ReplyShape};
 use nodesync_protocol::framing::Protocol;
 use nodesync_protocol::framing::output::Output;
-use nodesync_protocol::framing::parts::{ColdReply, Parts};
+use nodesync_protocol::framing::parts::{ColdReply, PartialReply};
 
 /// Turns replies into bytes. A long reply is written in parts, as fast as the client reads them.
 ///
@@ -13,7 +13,7 @@ use nodesync_protocol::framing::parts::{ColdReply, Parts};
 pub(crate) struct ReplyWriter {
     output: Output,
     /// The unwritten rest of the latest reply.
-    rest: Parts,
+    rest: PartialReply,
     /// The number of bytes in the output that do not count against its limit.
     unread: usize,
     bytes_max: usize,
@@ -27,7 +27,7 @@ impl ReplyWriter {
     pub fn new(bytes_max: usize) -> ReplyWriter {
         ReplyWriter {
             output: Output::default(),
-            rest: Parts::avoiding_disk(),
+            rest: PartialReply::avoiding_disk(),
             unread: 0,
             bytes_max,
             full_at: bytes_max,

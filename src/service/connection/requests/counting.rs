@@ -97,7 +97,8 @@ impl Connection {
         self.state.profile.queued = self.transaction.queued();
         self.state.calls.run.ends_in_multi = self.transaction.is_open();
         if !self.transaction.is_open() {
-            self.state.caching.is_called &= spec.is_some_and(|it| it.name.starts_with("client|"));
+            self.state.caching.has_caching_call &=
+                spec.is_some_and(|it| it.name.starts_with("client|"));
         }
     }
 }

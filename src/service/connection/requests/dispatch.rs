@@ -6,10 +6,10 @@ use nodesync_base::types::Consistency;
 use nodesync_commands::Command;
 use nodesync_commands::table::{Args, Reply, ReplyShape, level_is_unknown};
 use nodesync_protocol::admission::{
-    Call, LevelNeed, Refused, SHORT_OF_MEMORY, admit, check_level, level_need, read,
+    AdmissionError, Call, LevelWait, SHORT_OF_MEMORY, admit, check_level, level_wait, read,
 };
 use nodesync_protocol::command::{
-    BlockingPop, CommandSpec, CommandSpecExt, Handler, NodeRequest, Response, TABLE,
+    BlockingPop, CommandSpec, CommandSpecExt, Handler, HandlerResponse, NodeRequest, TABLE,
     TransactionStep, calls,
 };
 use nodesync_protocol::connection::state::ConnState;
@@ -76,13 +76,13 @@ fn note_keys(
 
 /// True if the requests before a refused one may remove the reason: a deletion frees memory,
 /// and the rights to an index depend on its definition.
-fn may_be_lifted(refused: &Refused<'_>, words: Args<'_>, conn: &ConnState) -> bool {
+fn may_be_lifted(refused: &AdmissionError<'_>, words: Args<'_>, conn: &ConnState) -> bool {
     match refused {
-        Refused::Other(reply) => matches!(reply, Reply::Unserved(_)),
-        Refused::Unauthenticated(_) => false,
+        AdmissionError::Other(reply) => matches!(reply, Reply::Unserved(_)),
+        AdmissionError::Unauthenticated(_) => false,
         // The audit log gets the events of earlier scripts first.
-        Refused::Denied(..) if conn.audited.is_some() => true,
-        Refused::Denied(..) => {
+        AdmissionError::Denied(..) if conn.audited.is_some() => true,
+        AdmissionError::Denied(..) => {
             words.at(0).get(..3).is_some_and(|it| it.eq_ignore_ascii_case(b"ft."))
         }
     }
@@ -102,13 +102,13 @@ impl Connection {
         let words = self.reader.request();
         let Call { spec, args, mode } = match admit(&self.state, words) {
             Ok(call) if self.state.node.is_level_pending && self.has_found_level != Some(true) => {
-                match level_need(&call, self.state.next_database(), &self.state) {
-                    LevelNeed::None => call,
+                match level_wait(&call, self.state.next_database(), &self.state) {
+                    LevelWait::None => call,
                     _ if self.has_found_level.is_none() => {
                         return self.ask_for_level();
                     }
-                    LevelNeed::Preferred => call,
-                    LevelNeed::Required => return self.refuse_request(len, level_is_unknown()),
+                    LevelWait::Preferred => call,
+                    LevelWait::Required => return self.refuse_request(len, level_is_unknown()),
                 }
             }
             Ok(call) => call,
@@ -137,7 +137,7 @@ impl Connection {
                 return self.await_decoding(len);
             }
             self.long.end_decoding_wait();
-            return self.reply_now(len, Some(spec), queued.map(Response::plain));
+            return self.reply_now(len, Some(spec), queued.map(HandlerResponse::plain));
         }
         let database = self.state.profile.database;
         let mut names = Vec::new();
@@ -162,7 +162,7 @@ impl Connection {
                     let pop = BlockingPop::new(&parsed.command).called_by(&self.state, args);
                     let pop = Arc::new(pop);
                     let ask = |timeout| NodeRequest::Pop { pop, timeout, is_strong };
-                    let response = timeout.map(|it| Response::Ask(ask(it), parsed.shape));
+                    let response = timeout.map(|it| HandlerResponse::Submit(ask(it), parsed.shape));
                     return self.reply_now(len, Some(spec), response);
                 }
                 if self.runs.current().would_log_many_reads(&parsed.command)
@@ -197,7 +197,7 @@ impl Connection {
         let response = match spec.handler {
             Handler::Transaction(TransactionStep::Exec) => return self.exec(len, spec),
             Handler::Transaction(step) => {
-                self.transaction.take(step, &mut self.state).map(Response::plain)
+                self.transaction.take(step, &mut self.state).map(HandlerResponse::plain)
             }
             Handler::With => {
                 Err(Reply::error("ERR WITH takes a command that reads or writes keys"))
@@ -263,17 +263,17 @@ impl Connection {
         &mut self,
         len: usize,
         spec: Option<&'static CommandSpec>,
-        response: Result<Response, Reply>,
+        response: Result<HandlerResponse, Reply>,
     ) -> Taken {
         if let Err(error) = &response {
             self.transaction.note_refusal(self.reader.request(), error);
         }
         if self.runs.owes_replies() {
             return match response {
-                Ok(Response::Now(reply, _)) | Err(reply) => {
+                Ok(HandlerResponse::Now(reply, _)) | Err(reply) => {
                     self.defer(len, spec, Action::Reply(reply))
                 }
-                Ok(Response::Ask(..)) => Taken::NotYet,
+                Ok(HandlerResponse::Submit(..)) => Taken::NotYet,
             };
         }
         self.note_call(spec);
@@ -283,16 +283,16 @@ impl Connection {
         match response {
             // A health check that ends with QUIT expects `+OK`. The lines of telnet end alike, but
             // a person there has had all replies in the form of the line protocol.
-            Ok(Response::Now(reply, ReplyShape::Status))
+            Ok(HandlerResponse::Now(reply, ReplyShape::Status))
                 if !has_return || self.is_by_hand && self.state.closing =>
             {
                 self.responder.put(ReplyShape::Plain, reply, &mut self.state);
             }
-            Ok(Response::Now(reply, shape)) => {
+            Ok(HandlerResponse::Now(reply, shape)) => {
                 self.responder.put_audited(shape, reply, &mut self.state)
             }
             Err(reply) => self.responder.put(ReplyShape::Plain, reply, &mut self.state),
-            Ok(Response::Ask(question, shape)) => {
+            Ok(HandlerResponse::Submit(question, shape)) => {
                 self.answer_use = AnswerUse::Reply(shape);
                 return Taken::Ask(question);
             }

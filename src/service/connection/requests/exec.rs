@@ -2,7 +2,7 @@
 
 use nodesync_base::types::{Key, KeyState, Outcome};
 use nodesync_commands::table::Reply;
-use nodesync_protocol::command::{self, CommandSpec, Handler, Response};
+use nodesync_protocol::command::{self, CommandSpec, Handler, HandlerResponse};
 use nodesync_protocol::connection::state::ConnState;
 use nodesync_protocol::framing::input::KEEP_BYTES;
 
@@ -84,7 +84,7 @@ impl Connection {
             return self.defer(len, Some(spec), Action::Exec(reply));
         }
         let response = reply.finish(Outcome::All(Vec::new()), &mut self.state);
-        if matches!(response, Response::Ask(..)) {
+        if matches!(response, HandlerResponse::Submit(..)) {
             self.responder.await_answer(reply);
         }
         self.reply_now(len, Some(spec), Ok(response))

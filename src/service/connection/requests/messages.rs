@@ -11,7 +11,9 @@
 use nodesync_base::types::Publication;
 use nodesync_commands::table::Args;
 use nodesync_commands::{Command, Exec, Scripted};
-use nodesync_protocol::command::{CommandSpec, CommandSpecExt, NodeRequest, Response, TABLE};
+use nodesync_protocol::command::{
+    CommandSpec, CommandSpecExt, HandlerResponse, NodeRequest, TABLE,
+};
 use nodesync_protocol::connection::state::ConnState;
 
 use super::Taken;
@@ -30,13 +32,15 @@ fn encode_messages(items: &mut [Item], conn: &mut ConnState) -> Vec<Vec<u8>> {
     for item in items.iter_mut().filter(|item| item.publishes()) {
         let Item::Session { spec, request, words, .. } = item else { continue };
         match spec.run(Args::new(request, words), conn, TABLE) {
-            Ok(Response::Ask(NodeRequest::Publish(publication), _)) => {
+            Ok(HandlerResponse::Submit(NodeRequest::Publish(publication), _)) => {
                 let Publication { is_sharded, ref channel, ref message } = publication;
                 let relay = Scripted::Relay { is_sharded, channel, message };
                 encoded.push(Command::from(relay).to_vec());
             }
-            Ok(Response::Ask(..)) => unreachable!("PUBLISH asks no other question"),
-            Ok(Response::Now(reply, _)) | Err(reply) => *item = Item::Reply(spec.name, reply),
+            Ok(HandlerResponse::Submit(..)) => unreachable!("PUBLISH asks no other question"),
+            Ok(HandlerResponse::Now(reply, _)) | Err(reply) => {
+                *item = Item::Reply(spec.name, reply)
+            }
         }
     }
     encoded

@@ -35,7 +35,7 @@ use std::mem;
 use nodesync_commands::table::{Reply, ReplyShape};
 use nodesync_protocol::NodeRequest;
 use nodesync_protocol::admission::too_long;
-use nodesync_protocol::framing::resp::{Rest, TooLong};
+use nodesync_protocol::framing::resp::{DiscardedRequest, TooLong};
 
 use self::long_request::Admission;
 use super::input::BadFrame;
@@ -208,12 +208,12 @@ impl Connection {
     fn refuse_long(&mut self, word: TooLong) -> Taken {
         let reply = too_long(self.reader.request(), word, self.limits());
         self.transaction.spoil();
-        self.skip_request(word.at, Rest::new(word), reply);
+        self.skip_request(word.at, DiscardedRequest::new(word), reply);
         Taken::Done
     }
 
     /// Refuses an incomplete request, of which `parsed_len` bytes are parsed.
-    fn skip_request(&mut self, parsed_len: usize, rest: Rest, reply: Reply) {
+    fn skip_request(&mut self, parsed_len: usize, rest: DiscardedRequest, reply: Reply) {
         self.transaction.note_skipped(self.reader.request());
         self.note_call(None);
         self.consume(parsed_len);

@@ -3,7 +3,7 @@
 use nodesync_base::types::groups::key_slot;
 use nodesync_commands::table::{Args, ReplyShape};
 use nodesync_protocol::admission::{Call, admit};
-use nodesync_protocol::command::{NodeRequest, Response};
+use nodesync_protocol::command::{HandlerResponse, NodeRequest};
 use nodesync_protocol::connection::state::ConnState;
 use nodesync_protocol::server::shard::ShardQuery;
 
@@ -17,7 +17,7 @@ pub(crate) fn moved(
     transaction: &Transaction,
     runs: &RunQueue,
     conn: &ConnState,
-) -> Option<Response> {
+) -> Option<HandlerResponse> {
     // A transaction and its watches belong to this connection.
     let is_bound =
         transaction.is_open() || transaction.watches() || runs.has_watch(transaction.epoch());
@@ -33,6 +33,8 @@ pub(crate) fn moved(
     let first = slots.next()?;
     // Keys of several slots have no single owner, so this node forwards the command.
     let is_foreign = conn.node.foreign_slots.as_ref()?.get(first);
-    (is_foreign && slots.all(|slot| slot == first))
-        .then_some(Response::Ask(NodeRequest::Shard(ShardQuery::Moved(first)), ReplyShape::Plain))
+    (is_foreign && slots.all(|slot| slot == first)).then_some(HandlerResponse::Submit(
+        NodeRequest::Shard(ShardQuery::Moved(first)),
+        ReplyShape::Plain,
+    ))
 }

@@ -2,7 +2,7 @@
 
 use nodesync_base::types::{Consistency, NodeId, Outcome};
 use nodesync_commands::table::Reply;
-use nodesync_protocol::command::{CommandSpec, Step};
+use nodesync_protocol::command::{CommandSpec, JobStep};
 use nodesync_protocol::script_calls::job::{Job, JobEnd};
 use nodesync_protocol::server::audit::AuditEvent;
 
@@ -21,7 +21,7 @@ impl Connection {
         &mut self,
         len: usize,
         spec: &'static CommandSpec,
-        step: Result<Step, Reply>,
+        step: Result<JobStep, Reply>,
     ) -> Taken {
         let step =
             match step.and_then(|step| step.admitted(self.state.profile.database, &self.state)) {
@@ -33,7 +33,7 @@ impl Connection {
         let log_route = Route::through_log(&self.state);
         let (route, piggybacked) = match &step {
             _ if !may_be_stale || !step.is_read_only() => (log_route, None),
-            Step::Run(call) if may_piggyback(len, &self.runs, &self.state) => {
+            JobStep::Run(call) if may_piggyback(len, &self.runs, &self.state) => {
                 (log_route, Some(call.clone()))
             }
             _ => (Route::ReadLocal, None),

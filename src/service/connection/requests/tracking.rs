@@ -3,7 +3,9 @@
 //! Options that ON replaces hold beside the new ones until ON has its turn.
 
 use nodesync_commands::table::Reply;
-use nodesync_protocol::command::{CommandSpec, CommandSpecExt, NodeRequest, Response, TABLE};
+use nodesync_protocol::command::{
+    CommandSpec, CommandSpecExt, HandlerResponse, NodeRequest, TABLE,
+};
 
 use super::Taken;
 use crate::connection::Connection;
@@ -20,7 +22,7 @@ impl Connection {
     pub(super) fn track_ahead(&mut self, len: usize, spec: &'static CommandSpec) -> Taken {
         let args = self.reader.request();
         let wanted = match spec.run(args, &mut self.state, TABLE) {
-            Ok(Response::Ask(NodeRequest::Track(wanted), _)) => wanted,
+            Ok(HandlerResponse::Submit(NodeRequest::Track(wanted), _)) => wanted,
             response => return self.reply_now(len, Some(spec), response),
         };
         let ending = self.state.ending_tracking.as_ref().map(|it| &it.0);

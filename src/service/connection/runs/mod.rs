@@ -11,7 +11,7 @@ use std::{iter, mem};
 
 use nodesync_base::types::{Key, KeyState};
 use nodesync_commands::Watch;
-use nodesync_protocol::connection::calls::Calls;
+use nodesync_protocol::connection::calls::CallCounter;
 use nodesync_protocol::connection::state::ConnState;
 use nodesync_protocol::script_calls::caller::Caller;
 use nodesync_protocol::script_calls::job::Job;
@@ -108,7 +108,7 @@ impl RunQueue {
     }
 
     /// Lets further requests join an open run after all launched ones.
-    pub fn enter_newest(&mut self, calls: &mut Calls) {
+    pub fn enter_newest(&mut self, calls: &mut CallCounter) {
         debug_assert!(!self.current.phase.is_open(), "only the newest run may be open");
         let open = if self.has_open_ahead() { self.others.pop_back() } else { None };
         let oldest = self.switch_to(open.unwrap_or_default(), calls);
@@ -117,7 +117,7 @@ impl RunQueue {
     }
 
     /// Makes the oldest run the current one again.
-    pub fn return_to_oldest(&mut self, calls: &mut Calls) {
+    pub fn return_to_oldest(&mut self, calls: &mut CallCounter) {
         let oldest = self.others.pop_front().expect("`enter_newest` has put it there");
         let newest = self.switch_to(oldest, calls);
         if !newest.is_empty() {
@@ -127,7 +127,7 @@ impl RunQueue {
     }
 
     /// Drops the oldest run, if another one follows.
-    pub fn advance(&mut self, calls: &mut Calls) {
+    pub fn advance(&mut self, calls: &mut CallCounter) {
         debug_assert!(self.current.is_empty(), "a run leaves only after its last reply");
         let Some(next) = self.others.pop_front() else { return };
         if self.others.is_empty() {
@@ -137,7 +137,7 @@ impl RunQueue {
     }
 
     /// Replaces the current run, whose statistics lie in `calls`. Returns the former run.
-    fn switch_to(&mut self, mut run: Run, calls: &mut Calls) -> Run {
+    fn switch_to(&mut self, mut run: Run, calls: &mut CallCounter) -> Run {
         self.current.calls = mem::replace(&mut calls.run, mem::take(&mut run.calls));
         // These are the bytes of requests that belong to no run.
         calls.take_bytes();
@@ -254,7 +254,7 @@ mod tests {
     #[test]
     fn requests_join_the_newest_run_until_it_is_launched() {
         let mut runs = RunQueue::default();
-        let calls = &mut Calls::default();
+        let calls = &mut CallCounter::default();
         runs.current_mut().phase = Phase::Launched;
         runs.enter_newest(calls);
         runs.return_to_oldest(calls);

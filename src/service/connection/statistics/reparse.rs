@@ -5,25 +5,30 @@ use std::time::Duration;
 
 use nodesync_commands::table::Args;
 use nodesync_protocol::command;
-use nodesync_protocol::connection::calls::{Calls, KeyUse};
-use nodesync_protocol::framing::resp::{Bounds, Parser};
+use nodesync_protocol::connection::calls::{CallCounter, KeyUse};
+use nodesync_protocol::framing::resp::{Parser, RequestLimits};
 use nodesync_protocol::framing::{Protocol, inline, line};
 
 /// A longer key is counted under its first bytes. This bounds the memory of the node's tables.
 const NAME_BYTES_MAX: usize = 1 << 10;
 
 /// The requests have passed the limits already.
-const UNBOUNDED: Bounds = Bounds {
+const UNBOUNDED: RequestLimits = RequestLimits {
     arguments_max: usize::MAX,
     value_bytes_max: usize::MAX,
     precedes_payload: |_| false,
     request_bytes_max: usize::MAX,
     complaint: "",
-    forgives: false,
+    survives_long_words: false,
 };
 
 /// Notes the keys of the settled `requests`, which have taken this long together.
-pub(crate) fn note_uses(calls: &mut Calls, requests: &[u8], protocol: Protocol, took: Duration) {
+pub(crate) fn note_uses(
+    calls: &mut CallCounter,
+    requests: &[u8],
+    protocol: Protocol,
+    took: Duration,
+) {
     let mut count = 0;
     for_each_request(requests, protocol, |_| count += 1);
     let mut reply_lens = calls.reply_lens.drain(..);

@@ -13,7 +13,7 @@ use nodesync_base::types::{
 };
 use nodesync_commands::{Command, Del, Exec, IncrBy, Size};
 use nodesync_protocol::{
-    Job, JobEnd, Limits, NodeRequest, Push, ReadConsistency, Reply, Step, Tracking,
+    Job, JobEnd, JobStep, Limits, NodeRequest, Push, ReadConsistency, Reply, Tracking,
 };
 use nodesync_store::testing::requests::entry_at;
 use nodesync_store::{Applied, Writer};
@@ -344,14 +344,15 @@ impl Model {
     /// Runs any number of the first steps.
     fn run_job(&mut self, mut job: Job) -> JobEnd {
         let len = job.steps.len();
-        let says = |at: &usize| matches!(&job.steps[*at], Step::Run(it) if it.script() == b"say");
+        let says =
+            |at: &usize| matches!(&job.steps[*at], JobStep::Run(it) if it.script() == b"say");
         let barrier = (job.publish_barrier.unwrap_or(len)..len).find(says).unwrap_or(len);
         let may_come_back = |command: Command<'_>| match command {
             Command::Exec(exec) => exec.watched.iter().any(|(_, state)| state.is_pending()),
             _ => false,
         };
-        let comes_back = |step: &Step| match step {
-            Step::Logged(it) => Command::decode_all(it).flatten().any(may_come_back),
+        let comes_back = |step: &JobStep| match step {
+            JobStep::Logged(it) => Command::decode_all(it).flatten().any(may_come_back),
             _ => job.watched.iter().any(|(_, state)| state.is_pending()),
         };
         let barrier = barrier.min(job.steps.iter().position(comes_back).unwrap_or(len));
@@ -366,9 +367,9 @@ impl Model {
         let (rest, mut replies, mut outcomes) = (job.steps.split_off(done), Vec::new(), Vec::new());
         for step in &job.steps {
             match step {
-                Step::Logged(command) => outcomes.extend(self.write(command)),
-                Step::Store(it) => replies.push(it.reply(self.run(&it.command()), &job.caller)),
-                Step::Run(call) => {
+                JobStep::Logged(command) => outcomes.extend(self.write(command)),
+                JobStep::Store(it) => replies.push(it.reply(self.run(&it.command()), &job.caller)),
+                JobStep::Run(call) => {
                     call.args().for_each(|message| self.publish(message));
                     let counted = call
                         .keys()

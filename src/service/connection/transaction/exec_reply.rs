@@ -5,7 +5,7 @@ use bytes::Bytes;
 use nodesync_base::types::{Database, Failure, Outcome, Unknown, Unserved};
 use nodesync_commands::table::{Args, Reply, ReplyShape, Span};
 use nodesync_protocol::admission::check_rights;
-use nodesync_protocol::command::{CommandSpec, CommandSpecExt, Response, Step, TABLE};
+use nodesync_protocol::command::{CommandSpec, CommandSpecExt, HandlerResponse, JobStep, TABLE};
 use nodesync_protocol::connection::state::ConnState;
 
 use super::late_reads::add_later_keys;
@@ -22,7 +22,7 @@ pub(crate) enum Item {
     /// A command that the store executes.
     Store(&'static str, ReplyShape),
     /// A command that the interpreter of scripts executes. EXEC takes its step.
-    Script(&'static str, Option<Step>),
+    Script(&'static str, Option<JobStep>),
     /// A command with wrong arguments, and its error.
     Reply(&'static str, Reply),
     /// A command that the session executes.
@@ -115,7 +115,7 @@ impl ExecReply {
     }
 
     /// Takes the replies of its job. Then no item needs an outcome.
-    /// Returns the error of EXEC if a [`Step::Protect`] has aborted the job.
+    /// Returns the error of EXEC if a [`JobStep::Protect`] has aborted the job.
     pub fn take_replies(&mut self, replies: Vec<Reply>) -> Option<Reply> {
         let has_step = |item: &&mut Item| {
             matches!(
@@ -155,7 +155,7 @@ impl ExecReply {
 
     /// Continues after the store has executed the transaction, with `outcome`. Returns the reply to
     /// EXEC, or a question that must be answered first.
-    pub fn finish(&mut self, mut outcome: Outcome, conn: &mut ConnState) -> Response {
+    pub fn finish(&mut self, mut outcome: Outcome, conn: &mut ConnState) -> HandlerResponse {
         let is_executed = self.is_executed(&outcome);
         if is_executed && matches!(outcome, Outcome::Failed(_)) {
             outcome = Outcome::All(Vec::new());
@@ -163,9 +163,9 @@ impl ExecReply {
         self.settle_database(is_executed, conn);
         let mut outcomes = match outcome {
             Outcome::All(outcomes) => outcomes,
-            refusal @ Outcome::Error(_) => return Response::plain(Reply::of(refusal)),
+            refusal @ Outcome::Error(_) => return HandlerResponse::plain(Reply::of(refusal)),
             Outcome::Failed(Failure::Unserved(why)) if why.is_oom() => {
-                return Response::plain(discarded_for_oom(why));
+                return HandlerResponse::plain(discarded_for_oom(why));
             }
             Outcome::Failed(
                 failure @ (Failure::SeveralGroups
@@ -174,13 +174,13 @@ impl ExecReply {
                 | Failure::OwnerNotUpgraded
                 | Failure::Unreadable
                 | Failure::Unserved(_)),
-            ) => return Response::plain(Reply::of_failure(failure)),
+            ) => return HandlerResponse::plain(Reply::of_failure(failure)),
             Outcome::Failed(failure) => {
                 let error = Reply::error(format!("EXECABORT Transaction {failure}"));
-                return Response::plain(error);
+                return HandlerResponse::plain(error);
             }
             // A watched key has changed.
-            _ => return Response::plain(Reply::NullArray),
+            _ => return HandlerResponse::plain(Reply::NullArray),
         };
         if self.carried > 0 {
             let first = outcomes.len().saturating_sub(self.carried);
@@ -204,7 +204,7 @@ impl ExecReply {
     }
 
     /// Continues the reply to EXEC. Returns the reply, or the next question.
-    pub fn resume(&mut self, conn: &mut ConnState) -> Response {
+    pub fn resume(&mut self, conn: &mut ConnState) -> HandlerResponse {
         conn.follow_users();
         let ExecReply { items, outcomes, replies, written_keys, database, is_implicit, .. } = self;
         for item in items {
@@ -217,10 +217,10 @@ impl ExecReply {
                 Item::Script(name, _) => (name, Reply::Unserved(Unknown::ResultLost.into())),
                 Item::Session { spec, request, words, keys_len, .. } => {
                     match run(spec, Args::new(&request, &words), *database, conn) {
-                        Ok(Response::Now(reply, _)) | Err(reply) => (spec.name, reply),
-                        Ok(Response::Ask(mut question, _)) => {
+                        Ok(HandlerResponse::Now(reply, _)) | Err(reply) => (spec.name, reply),
+                        Ok(HandlerResponse::Submit(mut question, _)) => {
                             add_later_keys(&mut question, written_keys, keys_len);
-                            return Response::Ask(question, ReplyShape::Exec);
+                            return HandlerResponse::Submit(question, ReplyShape::Exec);
                         }
                     }
                 }
@@ -231,7 +231,7 @@ impl ExecReply {
             replies.push(reply);
         }
         let only = replies.pop_if(|_| *is_implicit);
-        Response::plain(only.unwrap_or_else(|| Reply::Array(std::mem::take(replies))))
+        HandlerResponse::plain(only.unwrap_or_else(|| Reply::Array(std::mem::take(replies))))
     }
 }
 
@@ -240,10 +240,10 @@ fn run(
     args: Args<'_>,
     database: Option<Database>,
     conn: &mut ConnState,
-) -> Result<Response, Reply> {
+) -> Result<HandlerResponse, Reply> {
     // Only the last SELECT counts, and `settle_database` has dealt with that.
     if database.is_some() && spec.name == "select" {
-        return Ok(Response::plain(Reply::OK));
+        return Ok(HandlerResponse::plain(Reply::OK));
     }
     // An earlier command of the transaction may have changed the user or its rights.
     if conn.is_limited {

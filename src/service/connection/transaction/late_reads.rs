@@ -5,8 +5,8 @@
 //! Only the definition of an index tells which keys concern a query. This node's copy may be old,
 //! so EXEC first has each query checked that a write follows (`service/search/position.rs`).
 //!
-//! The writes of a script are known only when it runs. So the job gets a [`Step::Protect`] at the
-//! position of the query, with the prefixes that the check has found.
+//! The writes of a script are known only when it runs. So the job gets a [`JobStep::Protect`] at
+//! the position of the query, with the prefixes that the check has found.
 
 use std::collections::BTreeMap;
 use std::mem;
@@ -19,7 +19,7 @@ use nodesync_commands::table::{Args, Reply};
 use nodesync_commands::{
     Command, FlushDb, LabelQuery, Move, POSITION_ROW, SwapDb, When, search_row,
 };
-use nodesync_protocol::command::{CommandSpec, NodeRequest, SearchCall, Step};
+use nodesync_protocol::command::{CommandSpec, JobStep, NodeRequest, SearchCall};
 use nodesync_protocol::connection::state::ConnState;
 
 /// The most changes of the catalog that a check repeats.
@@ -175,8 +175,8 @@ impl LateReads {
     }
 
     /// The step of the job for the command at this position, if it is a query before a script.
-    pub fn take_step(&mut self, item: usize) -> Option<Step> {
-        self.protected.remove(&item).map(Step::Protect)
+    pub fn take_step(&mut self, item: usize) -> Option<JobStep> {
+        self.protected.remove(&item).map(JobStep::Protect)
     }
 
     fn refuse_any_query(&mut self) {

@@ -32,7 +32,8 @@ use nodesync_commands::table::{Args, ParsedCommand, Reply, ReplyShape, not_in_tr
 use nodesync_commands::{Command, Exec, Watch};
 use nodesync_protocol::admission::databases::{RequestContext, qualify_keys};
 use nodesync_protocol::command::{
-    CommandSpec, CommandSpecExt, Queued, Step, TransactionStep, calls, database_named, without_mode,
+    CommandSpec, CommandSpecExt, JobStep, QueuedCommand, TransactionStep, calls, database_named,
+    without_mode,
 };
 use nodesync_protocol::connection::state::ConnState;
 use nodesync_protocol::server::audit::AuditEvent;
@@ -345,13 +346,13 @@ impl Transaction {
         &mut self,
         name: &'static str,
         len: usize,
-        step: Result<Step, Reply>,
+        step: Result<JobStep, Reply>,
         conn: &ConnState,
     ) -> Result<Reply, Reply> {
         if let Some(queue) = &mut self.queue {
             queue.check_len(&conn.server_info.limits)?;
             queue.words_len += len;
-            if matches!(&step, Ok(Step::Run(call)) if !call.is_read_only) {
+            if matches!(&step, Ok(JobStep::Run(call)) if !call.is_read_only) {
                 queue.late_reads.note_script(queue.items.len(), conn);
             }
             queue.push(match step {
@@ -450,7 +451,7 @@ impl Transaction {
 
     /// The steps of the job that EXEC makes instead, if the transaction has a script.
     /// `messages` has the encoded command of each PUBLISH, if the job carries them.
-    pub fn take_steps(&mut self, messages: Vec<Vec<u8>>) -> Vec<Step> {
+    pub fn take_steps(&mut self, messages: Vec<Vec<u8>>) -> Vec<JobStep> {
         let Some(queue) = &mut self.queue else { return Vec::new() };
         let mut messages = messages.into_iter();
         let mut reader = Reader::new(&queue.commands);
@@ -460,12 +461,12 @@ impl Transaction {
                 let rest = reader.rest();
                 Command::decode(&mut reader).expect("the queue holds what was encoded");
                 let encoded = rest[..rest.len() - reader.rest().len()].to_vec();
-                Some(Step::Store(Queued { encoded, shape }))
+                Some(JobStep::Store(QueuedCommand { encoded, shape }))
             }
             Item::Session { spec, ref mut has_step, .. } if spec.publishes() => {
                 let encoded = messages.next()?;
                 *has_step = true;
-                Some(Step::Store(Queued { encoded, shape: ReplyShape::Plain }))
+                Some(JobStep::Store(QueuedCommand { encoded, shape: ReplyShape::Plain }))
             }
             Item::Session { ref mut has_step, .. } => {
                 let step = queue.late_reads.take_step(position)?;
@@ -489,7 +490,7 @@ impl Queue {
         self.item_bytes += size_of::<Item>()
             + match &item {
                 Item::Store(..) => 0,
-                Item::Script(_, step) => step.as_ref().map_or(0, Step::list_bytes),
+                Item::Script(_, step) => step.as_ref().map_or(0, JobStep::list_bytes),
                 Item::Reply(_, reply) => reply.own_bytes(),
                 Item::Session { words, .. } => size_of_val(&words[..]),
             };

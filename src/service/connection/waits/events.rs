@@ -6,13 +6,13 @@ use std::time::Duration;
 
 use nodesync_base::clock::Now;
 use nodesync_base::types::{MemberChange, Unknown};
-use nodesync_protocol::{Migration, NodeRequest, Reply};
+use nodesync_protocol::{MigrateRequest, NodeRequest, Reply};
 use nodesync_store::{Pending, ReaderJob, Store};
 
 use super::{OTHER_RIGHTS, must_await_progress, waiting_time};
 use crate::connection::{Connection, Next};
 use crate::discovery::sentinel::ELECTION_WAIT_MAX;
-use crate::feed::{Followed, Following, NO_FEED};
+use crate::feed::{ChangesCursor, ChangesProgress, NO_FEED};
 use crate::node_view::{NodeView, Signal};
 use crate::wait::{SyncWait, Wait};
 
@@ -35,11 +35,11 @@ pub(crate) enum AwaitedEvent {
     /// INFO: a reader thread has visited all keys.
     KeySizes(Pending<Reply>),
     /// CHANGES: a key has changed.
-    Change(Box<Following>),
+    Change(Box<ChangesCursor>),
     /// MEMBER: the change is made, by this time at the latest.
     Members(MemberChange, Now),
     /// MIGRATE: the transfer has ended.
-    Migration(Arc<Migration>),
+    Migration(Arc<MigrateRequest>),
     /// SAVE: the attempt with this number has ended. If the flag is false, the attempt only needs
     /// to have taken its snapshot.
     Save(i64, bool),
@@ -125,7 +125,7 @@ pub(crate) fn add_key_sizes(view: &impl NodeView, mut info: Reply) -> AwaitedEve
 fn follow(
     connection: &mut Connection,
     view: &impl NodeView,
-    following: &mut Following,
+    following: &mut ChangesCursor,
 ) -> Option<Next> {
     view.wake_at(&Signal::Change);
     let since = following.since.map(|since| since.index);
@@ -135,9 +135,9 @@ fn follow(
         _ if connection.state.has_other_rights() => Reply::error(OTHER_RIGHTS),
         None => Reply::error(NO_FEED),
         Some(page) => match following.take(waiting_time(view), page) {
-            Followed::Done(reply) => reply,
-            Followed::More => return Some(Next::Yield),
-            Followed::Nothing => return connection.sleep_until(following.deadline),
+            ChangesProgress::Done(reply) => reply,
+            ChangesProgress::More => return Some(Next::Yield),
+            ChangesProgress::Nothing => return connection.sleep_until(following.deadline),
         },
     };
     connection.end_wait(view, reply);

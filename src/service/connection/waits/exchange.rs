@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use nodesync_base::types::{Outcome, Rejected, Unserved};
-use nodesync_protocol::{BesidePolicy, Changes, NodeRequest, Reply};
+use nodesync_protocol::{Changes, ChangesAroundPolicy, NodeRequest, Reply};
 
 use super::OTHER_RIGHTS;
 use crate::completion::ClientAnswer;
@@ -23,7 +23,7 @@ pub(crate) enum Exchange {
     /// The log checks that the file of ACL SAVE has the latest users.
     SaveUsers,
     /// The eviction policy of a CONFIG SET goes through the log.
-    ChangePolicy(Box<BesidePolicy>),
+    ChangePolicy(Box<ChangesAroundPolicy>),
     /// PUBSUB, SUBSCRIBE or CONFIG SET waits for the other groups.
     AskGroups,
     /// `CHANGES … CLUSTER` waits for the groups.
@@ -112,7 +112,7 @@ pub(crate) fn configure(connection: &Connection, view: &impl NodeView, changes: 
 fn end_policy_change(
     connection: &Connection,
     view: &impl NodeView,
-    others: &BesidePolicy,
+    others: &ChangesAroundPolicy,
     mut reply: Reply,
 ) -> Reply {
     if reply == Reply::OK {

@@ -39,7 +39,7 @@ use std::mem;
 
 use nodesync_base::clock::Now;
 use nodesync_base::types::{Rejected, Unserved};
-use nodesync_protocol::{NodeRequest, Reply, Unblocked};
+use nodesync_protocol::{NodeRequest, Reply, UnblockMode};
 
 use self::cold_window::ColdWindow;
 use self::events::AwaitedEvent;
@@ -321,7 +321,7 @@ impl Connection {
 
     /// Ends the wait for an event with this reply, unless CLIENT UNBLOCK wants an error.
     fn end_wait(&mut self, view: &impl NodeView, reply: Reply) {
-        let is_error = view.unblocked() == Some(Unblocked::WithError);
+        let is_error = view.unblocked() == Some(UnblockMode::WithError);
         view.end_wait();
         self.finish_ask(if is_error { Reply::error(UNBLOCKED) } else { reply });
     }

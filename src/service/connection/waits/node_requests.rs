@@ -16,7 +16,7 @@ use super::rdb::RdbTransfer;
 use super::searching::SearchWait;
 use super::{Wait, admission};
 use crate::connection::{Connection, Next};
-use crate::feed::Following;
+use crate::feed::ChangesCursor;
 use crate::forwarding::forwarded::{
     ChangesQuery, ForwardedRequest, ListenRequest, RoutedCommand, SubscribersQuery,
 };
@@ -174,7 +174,7 @@ impl Wait {
         }
         let pattern = pattern.map(|pattern| Glob::new(&pattern));
         let following =
-            Following { database, since, count, pattern, in_commands, deadline, group: None };
+            ChangesCursor { database, since, count, pattern, in_commands, deadline, group: None };
         *self = Wait::Event(AwaitedEvent::Change(Box::new(following)));
         None
     }

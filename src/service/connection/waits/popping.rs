@@ -11,7 +11,7 @@ use nodesync_base::clock::Now;
 use nodesync_base::types::{Awaited, Failure, Key, Outcome, Reserved};
 use nodesync_base::values::cold;
 use nodesync_commands::Command;
-use nodesync_protocol::{BlockingPop, Reply, Unblocked};
+use nodesync_protocol::{BlockingPop, Reply, UnblockMode};
 use nodesync_raft::replica::timeouts::commit_timeout;
 use nodesync_store::slot::slot_number;
 use nodesync_store::{ReadPosition, RunningRead, ServedSizes, Store, read_work};
@@ -286,7 +286,7 @@ fn end_without_element(connection: &mut Connection, view: &impl NodeView) -> Opt
     if view.is_stopping() {
         return connection.disconnect();
     }
-    let is_error = view.unblocked() == Some(Unblocked::WithError);
+    let is_error = view.unblocked() == Some(UnblockMode::WithError);
     // For all forms alike, also those whose reply is a single element.
     let nothing = if is_error { Reply::error(UNBLOCKED) } else { Reply::NullArray };
     connection.finish_ask(nothing);

@@ -4,7 +4,7 @@
 
 use nodesync_base::types::GroupId;
 use nodesync_commands::{Command, Scope};
-use nodesync_protocol::{Job, ReadConsistency, Step};
+use nodesync_protocol::{Job, JobStep, ReadConsistency};
 use nodesync_store::Store;
 
 use super::{Destination, MessageRule, Plan, PlanStep, StagedLoad, plan};
@@ -48,7 +48,7 @@ impl JobPlanner<'_> {
 
     /// The plan for the first steps that can be in a bundle. `None` if the plan would hold no
     /// script: plain commands go as an ordinary request.
-    fn plan_bundle<'s>(&self, steps: impl Iterator<Item = &'s Step>) -> Option<Plan> {
+    fn plan_bundle<'s>(&self, steps: impl Iterator<Item = &'s JobStep>) -> Option<Plan> {
         let mut staged: Vec<(PlanStep, usize)> = Vec::new();
         let mut load = StagedLoad::default();
         let mut messages_before = 0;
@@ -68,7 +68,7 @@ impl JobPlanner<'_> {
                 }
             });
             let has_messages = step.has_messages();
-            let is_script = matches!(step, Step::Run(_));
+            let is_script = matches!(step, JobStep::Run(_));
             let step = PlanStep { destination, is_script, messages_before };
             // A script without keys runs in the client's own group.
             let may_leave = is_taken && (has_keys || has_messages);
@@ -89,9 +89,9 @@ impl JobPlanner<'_> {
     }
 
     /// The approximate size of a step in a bundle. `None` if the step cannot be in a bundle.
-    fn staged_bytes(&self, step: &Step) -> Option<usize> {
+    fn staged_bytes(&self, step: &JobStep) -> Option<usize> {
         match step {
-            Step::Run(call) => {
+            JobStep::Run(call) => {
                 // The other group may lack the script, so its text travels with each call.
                 let text_len = match step.script_names().next() {
                     Some(sha) => self.store.scripts.get(&sha)?.len(),
@@ -99,7 +99,7 @@ impl JobPlanner<'_> {
                 };
                 Some(text_len + call.words().map(<[u8]>::len).sum::<usize>())
             }
-            Step::Logged(encoded) => can_be_staged(encoded).then_some(encoded.len()),
+            JobStep::Logged(encoded) => can_be_staged(encoded).then_some(encoded.len()),
             _ => None,
         }
     }

@@ -5,7 +5,7 @@ use std::mem;
 use std::sync::Arc;
 
 use nodesync_base::types::{GroupId, Index, Record};
-use nodesync_groups::{BackupReader, Delivery, GroupInput};
+use nodesync_groups::{BackupDelivery, BackupReader, GroupInput};
 use nodesync_store::slot::slot_number;
 use nodesync_store::{BackupFile, Manifest, SnapshotError};
 use parking_lot::Mutex;
@@ -44,10 +44,10 @@ struct RunningBackup {
 
 /// All that a coordinator has delivered.
 #[derive(Debug, Default)]
-struct Deliveries(Mutex<Vec<Delivery>>);
+struct Deliveries(Mutex<Vec<BackupDelivery>>);
 
 impl BackupReader for Deliveries {
-    fn put(&self, delivery: Delivery) {
+    fn put(&self, delivery: BackupDelivery) {
         self.0.lock().push(delivery);
     }
 
@@ -120,7 +120,7 @@ impl BackupOperator {
         backup: &RunningBackup,
     ) -> Result<(), Broken> {
         let deliveries = mem::take(&mut *backup.deliveries.0.lock());
-        let (Some(&Delivery::Ready(total)), Some(Delivery::End)) =
+        let (Some(&BackupDelivery::Ready(total)), Some(BackupDelivery::End)) =
             (deliveries.first(), deliveries.last())
         else {
             groups.worlds.note(0, || format!("NO BACKUP: {:?}", deliveries.last()));
@@ -128,7 +128,7 @@ impl BackupOperator {
             return Ok(());
         };
         let pieces = deliveries.iter().map(|delivery| match delivery {
-            Delivery::Piece(piece) => &piece[..],
+            BackupDelivery::Piece(piece) => &piece[..],
             _ => &[],
         });
         let file = pieces.collect::<Vec<_>>().concat();

@@ -7,7 +7,7 @@ use nodesync_base::types::groups::{GroupStep, Layout, Owner, SlotSet};
 use nodesync_base::types::{Database, Entry, Key, Payload};
 use nodesync_commands::{Command, Event, Foreign};
 use nodesync_protocol::{RunKeys, Tracking};
-use nodesync_service::{ChangeSource, Stale, TrackedKeys, stale_after};
+use nodesync_service::{ChangeSource, InvalidatedKeys, TrackedKeys, stale_after};
 use nodesync_store::Change;
 use nodesync_store::slot::slot_number;
 
@@ -88,7 +88,7 @@ impl Cache {
     /// Forgets what the node says is stale, and reads the written keys that are `held`.
     fn follow(&mut self, changes: &[Change], held: impl Fn(&Key) -> bool) {
         let Cache { table, keys } = self;
-        let forget = |stale: Stale, _| match stale {
+        let forget = |stale: InvalidatedKeys, _| match stale {
             Some(stale) => stale.iter().for_each(|key| _ = keys.remove(key)),
             None => keys.clear(),
         };

@@ -30,8 +30,8 @@ pub(super) fn refuse_admission_late(stage: &mut ClusterStage) {
 /// The caller and the number of B's request, while it travels.
 fn request_for_admission(stage: &ClusterStage) -> Option<(Address, u64)> {
     stage.cluster.groups.network.under_way().find_map(|input| {
-        let GroupInput::Call { way, number, bytes } = input else { return None };
-        let caller = stage.cluster.groups.network.caller(*way as usize);
+        let GroupInput::Call { link_id, number, bytes } = input else { return None };
+        let caller = stage.cluster.groups.network.caller(*link_id as usize);
         let is_admit = matches!(Addressed::from_bytes(bytes).ok()?.call, Call::Admit(_));
         (is_admit && caller.group == B).then_some((caller, *number))
     })

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use nodesync_base::clock::Now;
 use nodesync_base::types::{Encryption, MemberChange, Users};
-use nodesync_groups::Facts;
+use nodesync_groups::GroupStatus;
 use nodesync_protocol::Password;
 use nodesync_service::{ClusterView, Declarer, ReplyTo, Request};
 
@@ -191,7 +191,7 @@ fn declarer(stage: &ClusterStage, at: Address, file: File) -> Option<(Declarer, 
     let node = &stage.worlds()[at.group].nodes()[at.node];
     let process = node.process.as_ref()?;
     let (store, replica) = (process.writer.store(), process.shell.replica());
-    let facts = Facts::of(replica);
+    let facts = GroupStatus::of(replica);
     let declarer = Declarer {
         id: node.id,
         directory: node.incarnation,

@@ -12,7 +12,7 @@ use nodesync_base::codec::Reader;
 use nodesync_base::types::{Failure, Outcome, Rejected, UnixTime, Unserved};
 use nodesync_commands::Command;
 use nodesync_commands::table::{Reply, ReplyShape};
-use nodesync_protocol::command::{ScriptCall, Step};
+use nodesync_protocol::command::{JobStep, ScriptCall};
 
 use super::{Route, Run};
 use crate::connection::runs::phase::Phase;
@@ -101,7 +101,7 @@ impl Run {
             let later = self.shapes[at + 1..].iter().filter(|it| **it == ReplyShape::Script);
             let first = self.scripts.steps.len().saturating_sub(later.count());
             self.scripts.later_steps = Some(self.scripts.steps.split_off(first));
-            self.scripts.steps = vec![Step::Run(call.clone())];
+            self.scripts.steps = vec![JobStep::Run(call.clone())];
             self.section = Some(Section { end: at + 1, encoded_end: self.at });
             return RunKind::Script;
         }

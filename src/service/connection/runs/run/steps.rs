@@ -4,7 +4,7 @@ use nodesync_base::codec::Reader;
 use nodesync_base::types::{Key, KeyState};
 use nodesync_commands::Command;
 use nodesync_commands::table::ReplyShape;
-use nodesync_protocol::command::{ScriptCall, Step};
+use nodesync_protocol::command::{JobStep, ScriptCall};
 use nodesync_protocol::connection::state::ConnState;
 use nodesync_protocol::script_calls::job::ReadConsistency;
 
@@ -20,9 +20,9 @@ const STEPS_MAX: usize = 4 * SCRIPTS_MAX;
 #[derive(Debug, Default)]
 pub(crate) struct Scripts {
     /// The scripts that no job has.
-    pub(super) steps: Vec<Step>,
+    pub(super) steps: Vec<JobStep>,
     /// The later scripts, while a piggybacked script takes its own route.
-    pub(super) later_steps: Option<Vec<Step>>,
+    pub(super) later_steps: Option<Vec<JobStep>>,
     /// The length of all their requests.
     pub(super) bytes: usize,
     /// True if the client caches the values that they read.
@@ -58,7 +58,7 @@ impl Run {
     }
 
     /// Adds a script, whose request has `len` bytes. False if it cannot join.
-    pub fn push_step(&mut self, step: Step, route: Route, len: usize, conn: &ConnState) -> bool {
+    pub fn push_step(&mut self, step: JobStep, route: Route, len: usize, conn: &ConnState) -> bool {
         // MONITOR shows the commands of each script right after its call.
         let is_full = self.scripts.steps.len()
             >= if conn.node.is_monitored { 1 } else { SCRIPTS_MAX }
@@ -90,14 +90,14 @@ impl Run {
     /// Adds a transaction of `len` bytes with a script, as the only command.
     pub fn push_transaction(
         &mut self,
-        steps: Vec<Step>,
+        steps: Vec<JobStep>,
         watched: Vec<(Key, KeyState)>,
         route: Route,
         len: usize,
         conn: &ConnState,
     ) {
         self.shapes.push(ReplyShape::Exec);
-        self.writes_end = usize::from(!steps.iter().all(Step::is_read_only));
+        self.writes_end = usize::from(!steps.iter().all(JobStep::is_read_only));
         self.scripts.steps = steps;
         self.scripts.watched = Some(watched);
         self.note_steps(route, len, conn);
@@ -121,18 +121,18 @@ impl Run {
     }
 
     /// The scripts that no job has.
-    pub fn steps(&self) -> &[Step] {
+    pub fn steps(&self) -> &[JobStep] {
         &self.scripts.steps
     }
 
     /// True if the run's job may change data. `has_no_writes` says whether a script has the flag of
     /// that name.
     pub fn job_may_write(&self, has_no_writes: impl Fn(&ScriptCall) -> bool) -> bool {
-        let may_write = |step: &Step| match step {
-            Step::Run(call) => !call.is_read_only && !has_no_writes(call),
-            Step::Store(queued) => queued.command().is_write(),
+        let may_write = |step: &JobStep| match step {
+            JobStep::Run(call) => !call.is_read_only && !has_no_writes(call),
+            JobStep::Store(queued) => queued.command().is_write(),
             // As in Redis, the texts of scripts do not count as data.
-            Step::Load(_) | Step::Flush => false,
+            JobStep::Load(_) | JobStep::Flush => false,
             step => !step.is_read_only(),
         };
         self.writes_end > self.answered
@@ -140,7 +140,7 @@ impl Run {
     }
 
     /// The steps for all unanswered commands.
-    pub fn take_steps(&mut self) -> Vec<Step> {
+    pub fn take_steps(&mut self) -> Vec<JobStep> {
         let scripts = std::mem::take(&mut self.scripts.steps);
         if self.encoded.is_empty() {
             return scripts;
@@ -154,15 +154,15 @@ impl Run {
             } else {
                 let rest = reader.rest();
                 Command::decode(&mut reader).expect("the run holds what was encoded");
-                Step::Logged(rest[..rest.len() - reader.rest().len()].to_vec())
+                JobStep::Logged(rest[..rest.len() - reader.rest().len()].to_vec())
             });
         }
         steps
     }
 
     /// Takes back the steps that a job has not come to.
-    pub fn put_steps_back(&mut self, mut steps: Vec<Step>) {
-        steps.retain(|step| !matches!(step, Step::Logged(_)));
+    pub fn put_steps_back(&mut self, mut steps: Vec<JobStep>) {
+        steps.retain(|step| !matches!(step, JobStep::Logged(_)));
         self.scripts.steps = steps;
     }
 }

@@ -4,9 +4,9 @@
 //! covers peers before the end of their handshake, and connections beyond `--maxclients` before
 //! their first byte.
 //!
-//! These connections get a limited share of the slots (`ConnectionLimits::strangers`) and a time
-//! limit ([`LOGIN_TIMEOUT`]). When the share is used up, the oldest is closed for the newest. So a
-//! client that authenticates at once always finds a slot, however many others stay silent.
+//! These connections get a limited share of the slots (`ConnectionLimits::unauthenticated`) and a
+//! time limit ([`LOGIN_TIMEOUT`]). When the share is used up, the oldest is closed for the newest.
+//! So a client that authenticates at once always finds a slot, however many others stay silent.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Shutdown, TcpStream};
@@ -17,7 +17,7 @@ use std::time::{Duration, Instant};
 use nodesync_base::platform::sockets::send_without_waiting;
 use parking_lot::Mutex;
 
-use super::mailbox::{Eviction, LoopMailbox};
+use super::mailbox::{CloseRequest, LoopMailbox};
 
 /// The longest time that a connection may stay unauthenticated.
 pub const LOGIN_TIMEOUT: Duration = Duration::from_secs(10);
@@ -29,7 +29,7 @@ const TOO_LATE: &[u8] = b"-NOAUTH no AUTH within 10 seconds\r\n";
 pub const TOO_MANY_CLIENTS: &[u8] = b"-ERR max number of clients reached\r\n";
 
 /// The unauthenticated connections of a node.
-pub struct Strangers {
+pub struct UnauthenticatedConnections {
     table: Arc<Mutex<PendingLogins>>,
     max: usize,
     /// True if clients may use the node as a sentinel without AUTH.
@@ -49,14 +49,14 @@ struct PendingLogins {
 struct PendingLogin {
     address: IpAddr,
     until: Instant,
-    place: Place,
+    place: ConnectionHandle,
     /// True if the connection is registered as a client, and so takes one of the `--maxclients`
     /// slots.
     is_client: bool,
 }
 
 /// A handle by which any thread can close a connection, wherever it is served.
-pub enum Place {
+pub enum ConnectionHandle {
     /// A thread of the pool waits on this socket. If `tell` is set, the reason can be written to
     /// the socket in clear text. That does not work for a peer in its handshake, nor with TLS,
     /// whose keys only the serving thread has.
@@ -66,12 +66,12 @@ pub enum Place {
 }
 
 /// Keeps a connection registered as unauthenticated for as long as this value lives.
-pub struct Stranger {
+pub struct UnauthenticatedGuard {
     table: Arc<Mutex<PendingLogins>>,
     pub number: u64,
 }
 
-impl Stranger {
+impl UnauthenticatedGuard {
     /// Sets whether the connection takes one of the `--maxclients` slots.
     pub fn set_is_client(&self, is_client: bool) {
         if let Some(present) = self.table.lock().present.get_mut(&self.number) {
@@ -82,31 +82,31 @@ impl Stranger {
     /// Sets whether the reason for closing can be written to the socket in clear text.
     pub fn set_tell(&self, is_clear: bool) {
         if let Some(present) = self.table.lock().present.get_mut(&self.number)
-            && let Place::Socket { tell, .. } = &mut present.place
+            && let ConnectionHandle::Socket { tell, .. } = &mut present.place
         {
             *tell = is_clear;
         }
     }
 }
 
-impl Drop for Stranger {
+impl Drop for UnauthenticatedGuard {
     fn drop(&mut self) {
         self.table.lock().present.remove(&self.number);
     }
 }
 
-impl Strangers {
+impl UnauthenticatedConnections {
     /// Allows at most `max` unauthenticated connections at a time.
-    pub fn new(max: usize) -> Strangers {
+    pub fn new(max: usize) -> UnauthenticatedConnections {
         let closed = AtomicU64::new(0);
-        Strangers { table: Arc::default(), max, has_open_discovery: false, closed }
+        UnauthenticatedConnections { table: Arc::default(), max, has_open_discovery: false, closed }
     }
 
     /// Sets whether clients may use the node as a sentinel without AUTH. Those clients are closed
     /// without an error line: they reconnect after a closed connection, but would take the line for
     /// the reply to their next command.
-    pub fn with_open_discovery(self, has_open_discovery: bool) -> Strangers {
-        Strangers { has_open_discovery, ..self }
+    pub fn with_open_discovery(self, has_open_discovery: bool) -> UnauthenticatedConnections {
+        UnauthenticatedConnections { has_open_discovery, ..self }
     }
 
     /// The number of unauthenticated connections.
@@ -115,7 +115,12 @@ impl Strangers {
     }
 
     /// Registers a connection. If there are too many, closes the oldest ones.
-    pub fn take_in(&self, now: Instant, address: IpAddr, place: Place) -> Stranger {
+    pub fn register(
+        &self,
+        now: Instant,
+        address: IpAddr,
+        place: ConnectionHandle,
+    ) -> UnauthenticatedGuard {
         let mut table = self.table.lock();
         let mut too_many = Vec::new();
         while table.present.len() >= self.max.max(1) {
@@ -129,7 +134,7 @@ impl Strangers {
         too_many
             .into_iter()
             .for_each(|(number, present)| self.close(number, present, TOO_MANY_CLIENTS));
-        Stranger { table: Arc::clone(&self.table), number }
+        UnauthenticatedGuard { table: Arc::clone(&self.table), number }
     }
 
     /// Closes the oldest connection to free its slot. Returns false if there is none.
@@ -172,10 +177,10 @@ impl Strangers {
         self.closed.fetch_add(1, Ordering::Relaxed);
         let reason = if self.may_discover(&present) { &[] } else { reason };
         match present.place {
-            Place::Loop { mailbox, key } => {
-                mailbox.post(|mail| mail.evictions.push(Eviction { key, number, reason }))
+            ConnectionHandle::Loop { mailbox, key } => {
+                mailbox.post(|mail| mail.evictions.push(CloseRequest { key, number, reason }))
             }
-            Place::Socket { stream, tell } => {
+            ConnectionHandle::Socket { stream, tell } => {
                 // If the socket is gone, the serving thread is already closing the connection.
                 let Some(stream) = stream.upgrade() else { return };
                 if tell {
@@ -202,8 +207,8 @@ mod tests {
         (far, Arc::new(listener.accept().unwrap().0))
     }
 
-    fn place(near: &Arc<TcpStream>) -> Place {
-        Place::Socket { stream: Arc::downgrade(near), tell: true }
+    fn place(near: &Arc<TcpStream>) -> ConnectionHandle {
+        ConnectionHandle::Socket { stream: Arc::downgrade(near), tell: true }
     }
 
     /// Returns the last line that the far end gets.
@@ -216,18 +221,25 @@ mod tests {
     #[test]
     fn the_oldest_stranger_gives_way_and_one_that_is_known_stays() {
         let listener = TcpListener::bind(("127.0.0.1", 0)).unwrap();
-        let (strangers, now) = (Strangers::new(2), Instant::now());
+        let (unauthenticated, now) = (UnauthenticatedConnections::new(2), Instant::now());
         let mut pairs: Vec<_> = (0..4).map(|_| pair(&listener)).collect();
-        let take_in = |at: usize| strangers.take_in(now, HOME, place(&pairs[at].1));
-        let known = take_in(0);
-        let _second = take_in(1);
+        let register = |at: usize| unauthenticated.register(now, HOME, place(&pairs[at].1));
+        let known = register(0);
+        let _second = register(1);
         drop(known);
-        let _third = take_in(2);
-        assert_eq!(strangers.count(), 2);
-        let _fourth = take_in(3);
-        assert_eq!((strangers.count(), strangers.closed.load(Ordering::Relaxed)), (2, 1));
+        let _third = register(2);
+        assert_eq!(unauthenticated.count(), 2);
+        let _fourth = register(3);
+        assert_eq!(
+            (unauthenticated.count(), unauthenticated.closed.load(Ordering::Relaxed)),
+            (2, 1)
+        );
         assert!(last_words(&mut pairs[1].0).contains("max number of clients"));
-        assert!(strangers.evict_one() && strangers.evict_one() && !strangers.evict_one());
+        assert!(
+            unauthenticated.evict_one()
+                && unauthenticated.evict_one()
+                && !unauthenticated.evict_one()
+        );
         assert!(last_words(&mut pairs[2].0).contains("max number of clients"));
         // The first connection has authenticated, so nothing has closed it.
         pairs[0].1.shutdown(Shutdown::Both).unwrap();
@@ -237,27 +249,31 @@ mod tests {
     #[test]
     fn a_stranger_is_closed_when_its_time_is_over_and_told_why() {
         let listener = TcpListener::bind(("127.0.0.1", 0)).unwrap();
-        let (strangers, now) = (Strangers::new(9), Instant::now());
+        let (unauthenticated, now) = (UnauthenticatedConnections::new(9), Instant::now());
         let (mut early, late) = (pair(&listener), pair(&listener));
-        let _early = strangers.take_in(now, HOME, place(&early.1));
-        let _late = strangers.take_in(now + LOGIN_TIMEOUT / 2, HOME, place(&late.1));
-        assert!(strangers.close_overdue(now + LOGIN_TIMEOUT - Duration::from_millis(1)).is_empty());
-        assert_eq!(strangers.close_overdue(now + LOGIN_TIMEOUT), [HOME]);
+        let _early = unauthenticated.register(now, HOME, place(&early.1));
+        let _late = unauthenticated.register(now + LOGIN_TIMEOUT / 2, HOME, place(&late.1));
+        assert!(
+            unauthenticated
+                .close_overdue(now + LOGIN_TIMEOUT - Duration::from_millis(1))
+                .is_empty()
+        );
+        assert_eq!(unauthenticated.close_overdue(now + LOGIN_TIMEOUT), [HOME]);
         assert!(last_words(&mut early.0).starts_with("-NOAUTH "));
-        assert_eq!(strangers.count(), 1);
+        assert_eq!(unauthenticated.count(), 1);
     }
 
     #[test]
     fn only_a_stranger_in_a_clients_place_is_closed_for_a_client() {
         let listener = TcpListener::bind(("127.0.0.1", 0)).unwrap();
-        let (strangers, now) = (Strangers::new(9), Instant::now());
+        let (unauthenticated, now) = (UnauthenticatedConnections::new(9), Instant::now());
         let (silent, mut client) = (pair(&listener), pair(&listener));
-        let _silent = strangers.take_in(now, HOME, place(&silent.1));
-        let registered = strangers.take_in(now, HOME, place(&client.1));
-        assert!(!strangers.evict_for_a_client());
+        let _silent = unauthenticated.register(now, HOME, place(&silent.1));
+        let registered = unauthenticated.register(now, HOME, place(&client.1));
+        assert!(!unauthenticated.evict_for_a_client());
         registered.set_is_client(true);
-        assert!(strangers.evict_for_a_client() && !strangers.evict_for_a_client());
+        assert!(unauthenticated.evict_for_a_client() && !unauthenticated.evict_for_a_client());
         assert!(last_words(&mut client.0).contains("max number of clients"));
-        assert_eq!(strangers.count(), 1);
+        assert_eq!(unauthenticated.count(), 1);
     }
 }
