@@ -153,9 +153,8 @@ pub trait StoreReads {
     /// Executes a read on the store with this node's undrained eventual writes on top.
     fn read_local(&self, command: &Command<'_>, clock: UnixTime) -> Outcome;
 
-    /// The store, for reads of all keys in parts, so that other clients get their turn in between.
-    /// `None` if [`StoreReads::read`] and [`StoreReads::read_local`] do such reads at once.
-    fn store(&self) -> Option<&Store>;
+    /// The node's store.
+    fn store(&self) -> &Store;
 
     /// Hands a job to a reader thread. The node wakes the client once the job has ended.
     fn submit_read(&self, job: ReaderJob);
@@ -332,10 +331,10 @@ pub trait Prefetching {
     fn is_in_crowd(&self) -> bool;
 }
 
-/// The [`Store::layout_revision`]: 0 in a cluster of one group.
+/// True in a cluster of several groups.
 #[inline]
-pub(crate) fn layout_revision(view: &impl NodeView) -> u64 {
-    view.store().map_or(0, Store::layout_revision)
+pub(crate) fn has_groups(view: &impl NodeView) -> bool {
+    view.store().layout_revision() > 0
 }
 
 /// True if the feature level may be higher in a moment: a new or restored cluster is about to raise

@@ -96,6 +96,8 @@ fn settings() -> [Setting; 6] {
 struct FakeNode<'a> {
     setting: &'a Setting,
     status: Status,
+    /// An empty store. The outcomes of reads come from their words instead.
+    shared: Arc<Store>,
     /// Encoded commands in order, each behind a letter for its route.
     trace: RefCell<Vec<u8>>,
     questions: RefCell<Vec<NodeRequest>>,
@@ -163,12 +165,12 @@ impl StoreReads for FakeNode<'_> {
         self.read_as(b'l', command)
     }
 
-    fn store(&self) -> Option<&Store> {
-        None
+    fn store(&self) -> &Store {
+        &self.shared
     }
 
-    fn submit_read(&self, _: nodesync::store::ReaderJob) {
-        unreachable!("a node without a store has no readers");
+    fn submit_read(&self, job: nodesync::store::ReaderJob) {
+        job.run(&self.shared);
     }
 
     fn undrained(&self, _: &[u8]) -> (Vec<u8>, Version) {
@@ -380,7 +382,8 @@ impl<'a> Conversation<'a> {
         let replica =
             Replica::new(Now(0), settings, Recovered::default(), Rng::new(1), &CommandClassifier);
         let (trace, questions, job, is_update) = Default::default();
-        let node = FakeNode { setting, status: replica.status(), trace, questions, job, is_update };
+        let (status, shared) = (replica.status(), Writer::new().store());
+        let node = FakeNode { setting, status, shared, trace, questions, job, is_update };
         let mut conversation =
             Conversation { driver, node, received: 0, output: Vec::new(), closed: false };
         let mut rest = bytes;

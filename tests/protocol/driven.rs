@@ -157,6 +157,8 @@ pub fn unbatched(log: &[Action]) -> Vec<Action> {
 /// Node without peers. Its store is both the log's state and the overlay: all modes reply alike.
 pub struct FakeNode {
     pub store: RefCell<LoggedStore>,
+    /// The same store, as the connection reads it.
+    shared: Arc<Store>,
     pub leader: Option<NodeId>,
     /// Refusal of every request, if set.
     pub refuse: Option<Unserved>,
@@ -202,12 +204,14 @@ impl FakeNode {
         Topology { cluster: "c".into(), own_group: GroupId::FIRST, own: NodeId(5000), shards }
     }
 
-    fn new() -> FakeNode {
+    fn new(store: RefCell<LoggedStore>) -> FakeNode {
+        let shared = store.borrow().writer.store();
         let settings = Settings::new(NodeId(5001), (5001..=5005).map(NodeId).collect());
         let replica =
             Replica::new(Now(0), settings, Recovered::default(), Rng::new(1), &CommandClassifier);
         FakeNode {
-            store: RefCell::default(),
+            store,
+            shared,
             leader: Some(NodeId(5003)),
             refuse: None,
             level: Level::NEWEST,
@@ -350,12 +354,12 @@ impl StoreReads for FakeNode {
         self.run_read(Route::Local, command)
     }
 
-    fn store(&self) -> Option<&Store> {
-        None
+    fn store(&self) -> &Store {
+        &self.shared
     }
 
-    fn submit_read(&self, _: nodesync::store::ReaderJob) {
-        unreachable!("a node without a store has no readers");
+    fn submit_read(&self, job: nodesync::store::ReaderJob) {
+        job.run(&self.shared);
     }
 
     fn undrained(&self, _: &[u8]) -> (Vec<u8>, Version) {
@@ -569,7 +573,7 @@ impl Driven {
         consistency: Consistency,
     ) -> Driven {
         let config = [("appendonly", "yes"), ("maxclients", "10000"), ("save", "")];
-        let node = FakeNode { store, ..FakeNode::new() };
+        let node = FakeNode::new(store);
         let password = password.map(|password| Password::new(password.as_bytes()));
         let server_info = ServerInfo {
             node: NodeId(5001),

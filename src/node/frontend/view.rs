@@ -122,8 +122,8 @@ impl StoreReads for ClientView<'_> {
         self.shared.store.newest_view(clock).read(command)
     }
 
-    fn store(&self) -> Option<&Store> {
-        Some(&self.shared.store)
+    fn store(&self) -> &Store {
+        &self.shared.store
     }
 
     fn submit_read(&self, job: ReaderJob) {

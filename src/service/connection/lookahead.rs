@@ -32,7 +32,7 @@ const PREDICTED_BYTES_MAX: usize = 64 << 10;
 
 /// A connection of an event loop whose oldest run waits.
 pub(super) struct Lookahead<'a, C> {
-    pub connection: &'a mut Connection,
+    pub conn: &'a mut Connection,
     pub coalescer: &'a dyn Fn() -> C,
     pub client: LoopClient,
 }
@@ -41,14 +41,14 @@ impl<C: Deref<Target = Coalescer>> Lookahead<'_, C> {
     /// Sends as many runs as it can. Returns the front end's next task.
     #[inline(never)]
     pub fn send(mut self, view: &impl NodeView) -> Next {
-        let has_capacity = view.may_overlap_more(self.connection.buffered_bytes());
+        let has_capacity = view.may_overlap_more(self.conn.buffered_bytes());
         // The request for a rest may leave another rest, which later runs would overtake. And a
         // stop waits for the requests in flight.
-        if self.connection.run().is_rest() || view.is_stopping() || !has_capacity {
+        if self.conn.run().is_rest() || view.is_stopping() || !has_capacity {
             self.stall();
         }
-        while self.connection.runs.may_send_more() {
-            let point = self.connection.runs.send_point();
+        while self.conn.runs.may_send_more() {
+            let point = self.conn.runs.send_point();
             let Some(point) = point.filter(|_| !(self.coalescer)().is_congested()) else {
                 self.stall();
                 break;
@@ -66,9 +66,9 @@ impl<C: Deref<Target = Coalescer>> Lookahead<'_, C> {
     /// Parses ahead until the run at this position is launched. False if that is not possible yet.
     fn launch_up_to(&mut self, view: &impl NodeView, at: usize) -> bool {
         let answer = |profile: &_, tracking: &_| view.answer(profile, tracking);
-        while self.connection.runs.launched_ahead() < at {
-            let launch = |connection: &mut Connection| connection.launch_early(view.turn(), answer);
-            if !self.connection.parse(view, launch) {
+        while self.conn.runs.launched_ahead() < at {
+            let launch = |conn: &mut Connection| conn.launch_early(view.turn(), answer);
+            if !self.conn.parse(view, launch) {
                 return false;
             }
         }
@@ -77,7 +77,7 @@ impl<C: Deref<Target = Coalescer>> Lookahead<'_, C> {
 
     /// Sends the first unsent run, or the reads that must precede it in the log.
     fn send_next(&mut self, view: &impl NodeView, point: SendPoint) -> Option<Next> {
-        let run = self.connection.runs.at(point.unsent);
+        let run = self.conn.runs.at(point.unsent);
         let batch = match run.kind() {
             RunKind::Write if let Some(batch) = self.batch_at(view, point.unsent) => Some(batch),
             kind if admission::holds_early_run(view, run, kind) => return self.stall(),
@@ -87,7 +87,7 @@ impl<C: Deref<Target = Coalescer>> Lookahead<'_, C> {
                 return Some(Next::Ask(Request::Read));
             }
             RunKind::Script => {
-                self.connection.runs.plain_jobs = 0;
+                self.conn.runs.plain_jobs = 0;
                 None
             }
             _ => return self.stall(),
@@ -102,17 +102,16 @@ impl<C: Deref<Target = Coalescer>> Lookahead<'_, C> {
     /// The run at this position as a write batch, even if it only reads. `None` unless the batch
     /// can begin now, and needs exactly one request to this group.
     fn batch_at(&self, view: &impl NodeView, at: usize) -> Option<Bytes> {
-        let run = self.connection.runs.at(at);
+        let run = self.conn.runs.at(at);
         if !run.is_batch() || admission::holds_early_run(view, run, RunKind::Write) {
             return None;
         }
         let batch = Bytes::copy_from_slice(run.unanswered());
-        let is_plain = view
-            .store()
-            .is_none_or(|store| !store.has_cold() || store.plan_loads(&batch).is_none())
-            && writing::chunks_of(self.connection, view, &batch, run.may_take_long()).is_none()
+        let store = view.store();
+        let is_plain = (!store.has_cold() || store.plan_loads(&batch).is_none())
+            && writing::chunks_of(self.conn, view, &batch, run.may_take_long()).is_none()
             && (!run.is_eventual() || view.undrained(&batch).0.is_empty())
-            && view.store().and_then(|store| routing::unless_served(store, &batch)).is_none();
+            && routing::unless_served(store, &batch).is_none();
         is_plain.then_some(batch)
     }
 
@@ -124,7 +123,7 @@ impl<C: Deref<Target = Coalescer>> Lookahead<'_, C> {
         batch: Option<Bytes>,
         last: Option<SentAs>,
     ) -> Option<Next> {
-        let plain_jobs = &mut self.connection.runs.plain_jobs;
+        let plain_jobs = &mut self.conn.runs.plain_jobs;
         match (batch, last) {
             // Only the thread for scripts knows the proposal of a job.
             (_, Some(SentAs::Job(job))) if *plain_jobs < PLAIN_JOBS_MAX => {
@@ -154,10 +153,10 @@ impl<C: Deref<Target = Coalescer>> Lookahead<'_, C> {
         batch: Bytes,
         follows: bool,
     ) -> Option<Next> {
-        let run = self.connection.runs.at(at);
+        let run = self.conn.runs.at(at);
         // NOLOOP knows the client's own changes by their entry, which must hold nothing else.
         // Neither may a cancellation take the writes of other clients along.
-        let is_alone = !run.keys.written.is_empty() || self.connection.profile().cancels_on_close;
+        let is_alone = !run.keys.written.is_empty() || self.conn.profile().cancels_on_close;
         let count = if is_alone { WHOLE_ENTRY } else { run.command_count() };
         if follows && !(self.coalescer)().may_follow(self.client, &batch, count) {
             return self.await_proposal();
@@ -176,8 +175,8 @@ impl<C: Deref<Target = Coalescer>> Lookahead<'_, C> {
         at: usize,
         after: Option<JobPredecessor>,
     ) -> Option<Next> {
-        let Some(mut job) = self.connection.job_of(at) else { return self.stall() };
-        let runs = &mut self.connection.runs;
+        let Some(mut job) = self.conn.job_of(at) else { return self.stall() };
+        let runs = &mut self.conn.runs;
         if job.consistency == ReadConsistency::Local || !scripting::is_served(view, &mut job) {
             runs.at_mut(at).put_steps_back(job.steps);
             return self.stall();
@@ -196,14 +195,14 @@ impl<C: Deref<Target = Coalescer>> Lookahead<'_, C> {
 
     fn note_sent(&mut self, at: usize, way: SentAs, count: usize, follows: bool) {
         if at == 0 {
-            self.connection.wait = Wait::for_answer(&way);
+            self.conn.wait = Wait::for_answer(&way);
         }
-        self.connection.runs.note_sent(at, way, count, follows);
+        self.conn.runs.note_sent(at, way, count, follows);
     }
 
     /// Sends nothing more until the oldest run has its answer.
     fn stall(&mut self) -> Option<Next> {
-        self.connection.runs.stall();
+        self.conn.runs.stall();
         None
     }
 

@@ -276,7 +276,7 @@ impl Connection {
         self.checked(|connection| match connection.serve_oldest(view) {
             Some(next) => next,
             None if connection.has_later_requests() && connection.runs.may_send_more() => {
-                Lookahead { connection, coalescer, client }.send(view)
+                Lookahead { conn: connection, coalescer, client }.send(view)
             }
             None => Next::Read,
         })

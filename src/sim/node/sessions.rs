@@ -153,8 +153,8 @@ impl StoreReads for RecordingView<'_> {
         outcome
     }
 
-    fn store(&self) -> Option<&Store> {
-        Some(self.store)
+    fn store(&self) -> &Store {
+        self.store
     }
 
     fn submit_read(&self, job: ReaderJob) {

@@ -87,8 +87,8 @@ pub(crate) struct FirstLines {
 
 impl FirstLines {
     /// Detects the sender by all bytes so far.
-    pub(crate) fn speaker(&mut self, bytes: &[u8], conn: &ConnState) -> Speaker {
-        let line_bytes_max = conn.server_info.limits.line_bytes_max;
+    pub(crate) fn speaker(&mut self, bytes: &[u8], state: &ConnState) -> Speaker {
+        let line_bytes_max = state.server_info.limits.line_bytes_max;
         let from = std::mem::replace(&mut self.searched, bytes.len());
         if self.lines == 0 {
             match memchr(b'\n', &bytes[from..]) {
@@ -96,7 +96,7 @@ impl FirstLines {
                 None if bytes.len() >= line_bytes_max => return Speaker::Lines,
                 None => return Speaker::Incomplete,
                 Some(end) if !begins_a_load(&bytes[..from + end]) => return Speaker::Lines,
-                Some(_) => self.since = conn.node.clock,
+                Some(_) => self.since = state.node.clock,
             }
         }
         // The mark may have begun in the read before.
@@ -106,12 +106,12 @@ impl FirstLines {
         self.lines += memchr_iter(b'\n', &bytes[from..]).count();
         let has_paused = from == bytes.len();
         // Before AUTH a client must not fill the node's memory, and its writes are refused anyway.
-        if !conn.profile.is_authenticated && (has_paused || bytes.len() >= line_bytes_max) {
+        if !state.profile.is_authenticated && (has_paused || bytes.len() >= line_bytes_max) {
             return Speaker::Lines;
         }
         // A client that waits for a reply has ended its line.
         let is_within_line = !bytes.ends_with(b"\n");
-        let waited = Duration::from_millis(conn.node.clock.0.saturating_sub(self.since.0));
+        let waited = Duration::from_millis(state.node.clock.0.saturating_sub(self.since.0));
         let is_long = bytes.len() >= READ_AHEAD_BYTES_MAX;
         let is_overdue = waited >= READ_AHEAD_MAX;
         if has_paused || is_long || is_overdue {
@@ -187,7 +187,7 @@ mod tests {
     struct Client {
         first_lines: FirstLines,
         bytes: Vec<u8>,
-        conn: ConnState,
+        state: ConnState,
     }
 
     impl Client {
@@ -196,15 +196,15 @@ mod tests {
         }
 
         fn of(server_info: ServerInfo) -> Client {
-            let conn = ConnState::new(1, Arc::new(server_info));
-            Client { first_lines: FirstLines::default(), bytes: Vec::new(), conn }
+            let state = ConnState::new(1, Arc::new(server_info));
+            Client { first_lines: FirstLines::default(), bytes: Vec::new(), state }
         }
 
         /// Sends more bytes, `after_ms` after the ones before.
         fn send(&mut self, after_ms: u64, text: &str) -> Speaker {
-            self.conn.node.clock.0 += after_ms;
+            self.state.node.clock.0 += after_ms;
             self.bytes.extend_from_slice(text.as_bytes());
-            self.first_lines.speaker(&self.bytes, &self.conn)
+            self.first_lines.speaker(&self.bytes, &self.state)
         }
     }
 

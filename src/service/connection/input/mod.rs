@@ -98,18 +98,18 @@ impl RequestReader {
     /// Finds the first request in the input. Returns its length if it is complete, with its words
     /// in [`RequestReader::request`].
     #[inline]
-    pub fn frame(&mut self, conn: &mut ConnState) -> Result<Option<usize>, BadFrame> {
+    pub fn frame(&mut self, state: &mut ConnState) -> Result<Option<usize>, BadFrame> {
         debug_assert!(!self.is_skipping(), "the input begins within a refused request");
         let unread = self.input.unread();
         // The first byte that is not a line break decides the protocol of the connection.
-        if conn.profile.protocol == Protocol::Undecided {
+        if state.profile.protocol == Protocol::Undecided {
             match unread {
                 [] => return Ok(None),
                 [b'\r' | b'\n', ..] => return Ok(Some(1)),
-                [b'*', ..] => conn.set_protocol(Protocol::Resp2),
-                _ => match self.first_lines.speaker(unread, conn) {
-                    Speaker::Lines => conn.set_protocol(Protocol::Line),
-                    Speaker::Redis => conn.set_protocol(Protocol::Resp2),
+                [b'*', ..] => state.set_protocol(Protocol::Resp2),
+                _ => match self.first_lines.speaker(unread, state) {
+                    Speaker::Lines => state.set_protocol(Protocol::Line),
+                    Speaker::Redis => state.set_protocol(Protocol::Resp2),
                     Speaker::Incomplete => return Ok(None),
                     Speaker::Unclear(pause) => {
                         self.awaits_lines = Some(pause);
@@ -118,8 +118,8 @@ impl RequestReader {
                 },
             }
         }
-        if conn.profile.protocol == Protocol::Line {
-            let bytes_max = conn.server_info.limits.line_bytes_max;
+        if state.profile.protocol == Protocol::Line {
+            let bytes_max = state.server_info.limits.line_bytes_max;
             let unread = self.input.unread_mut();
             let line = self.lines.poll(unread, &mut self.words, bytes_max, command::tail_of);
             return line.map_err(|bad| match bad {
@@ -130,11 +130,11 @@ impl RequestReader {
         }
         let is_inline = !matches!(unread, [] | [b'*' | b'\r' | b'\n', ..]);
         if is_inline && self.parser.is_fresh() {
-            let bytes_max = conn.server_info.limits.line_bytes_max;
+            let bytes_max = state.server_info.limits.line_bytes_max;
             let found = self.inline.poll(self.input.unread_mut(), &mut self.words, bytes_max);
             return found.map_err(|text| BadFrame::Last(Some(broken(text))));
         }
-        let bounds = conn.bounds(command::precedes_payload);
+        let bounds = state.bounds(command::precedes_payload);
         self.parser.poll(unread, &mut self.words, &bounds).map_err(|bad| match bad {
             BadRequest::Broken(text) => BadFrame::Last(Some(broken(text))),
             BadRequest::TooLong(word) => BadFrame::TooLong(word),
@@ -304,19 +304,19 @@ mod tests {
 
     #[test]
     fn a_request_that_waits_is_framed_again_with_the_same_words() {
-        let conn = &mut ConnState::new(1, Arc::new(ServerInfo::new(NodeId(1), "1")));
+        let state = &mut ConnState::new(1, Arc::new(ServerInfo::new(NodeId(1), "1")));
         let mut reader = RequestReader::default();
         for request in ["*2\r\n$3\r\nGET\r\n$3\r\na b\r\n", "GET \"a\\x20b\"\r\n"] {
             for byte in request.bytes() {
-                assert!(matches!(reader.frame(conn), Ok(None)));
-                reader.space(conn.profile.protocol)[0] = byte;
+                assert!(matches!(reader.frame(state), Ok(None)));
+                reader.space(state.profile.protocol)[0] = byte;
                 reader.filled(1);
             }
             for _ in 0..2 {
-                assert_eq!(reader.frame(conn).ok(), Some(Some(request.len())));
+                assert_eq!(reader.frame(state).ok(), Some(Some(request.len())));
                 assert_eq!(reader.request().at(1), b"a b");
             }
-            reader.consume(request.len(), conn.profile.protocol);
+            reader.consume(request.len(), state.profile.protocol);
             assert!(reader.is_empty());
         }
     }

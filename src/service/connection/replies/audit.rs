@@ -18,13 +18,13 @@ impl AuditedRequest {
     #[cold]
     pub fn begin(
         &mut self,
-        conn: &ConnState,
+        state: &ConnState,
         transaction: &mut Transaction,
         spec: &CommandSpec,
         args: Args<'_>,
         owes_replies: bool,
     ) -> bool {
-        match call_event(conn, spec, args) {
+        match call_event(state, spec, args) {
             Some(event) if transaction.is_open() => transaction.audit_next(event),
             None if spec.name != "exec" || !transaction.is_audited() => {}
             _ if owes_replies => return false,

@@ -124,10 +124,10 @@ impl Connection {
 
 /// Lets the reason why the work was not served answer its commands.
 #[cold]
-fn refuse(runs: &mut RunQueue, unserved: Unserved, conn: &ConnState) {
+fn refuse(runs: &mut RunQueue, unserved: Unserved, state: &ConnState) {
     let awaited = match unserved {
         Unserved::Rejected(Rejected::Joining | Rejected::Loading) => {
-            conn.server_info.awaited.text()
+            state.server_info.awaited.text()
         }
         _ => None,
     };

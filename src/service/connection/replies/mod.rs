@@ -113,9 +113,9 @@ impl Responder {
     }
 
     /// Takes that memory. The next command may need it too, so a flush must precede that command.
-    pub(crate) fn take_memory(&mut self, conn: &mut ConnState) -> Reserved {
+    pub(crate) fn take_memory(&mut self, state: &mut ConnState) -> Reserved {
         let reserved = self.writer.take_reserved();
-        self.note_part(0, conn);
+        self.note_part(0, state);
         self.owes_flush = self.has_waiting_replies();
         reserved
     }
@@ -153,13 +153,13 @@ impl Responder {
         args: Args<'_>,
         owes_replies: bool,
         transaction: &mut Transaction,
-        conn: &ConnState,
+        state: &ConnState,
     ) -> bool {
-        self.audited.begin(conn, transaction, spec, args, owes_replies)
+        self.audited.begin(state, transaction, spec, args, owes_replies)
     }
 
     /// Writes the reply to the next call, and counts it.
-    pub(crate) fn put(&mut self, shape: ReplyShape, mut reply: Reply, conn: &mut ConnState) {
+    pub(crate) fn put(&mut self, shape: ReplyShape, mut reply: Reply, state: &mut ConnState) {
         let error = match reply {
             // The most frequent replies need no look. An audited request gets one of these only for
             // a question or a transaction, and those callers have finished it.
@@ -171,39 +171,39 @@ impl Responder {
             _ => {
                 self.audited.finish(&reply);
                 if matches!(reply, Reply::Unserved(Unserved::Rejected(Rejected::Busy))) {
-                    reply = busy(conn);
+                    reply = busy(state);
                 }
                 reply.error_code()
             }
         };
-        conn.calls.answer(error);
-        let len = self.write_reply(shape, reply, conn);
-        conn.calls.note_reply(len);
+        state.calls.answer(error);
+        let len = self.write_reply(shape, reply, state);
+        state.calls.note_reply(len);
     }
 
     /// Appends a reply to the output, unless CLIENT REPLY forbids it. Returns the appended length.
     #[inline(always)]
-    fn write_reply(&mut self, shape: ReplyShape, reply: Reply, conn: &mut ConnState) -> usize {
+    fn write_reply(&mut self, shape: ReplyShape, reply: Reply, state: &mut ConnState) -> usize {
         // The replies to SUBSCRIBE count as messages, and CLIENT REPLY does not affect messages.
         let is_message = matches!(reply, Reply::Several(_));
-        if !conn.wants_reply() && !is_message {
+        if !state.wants_reply() && !is_message {
             return 0;
         }
-        self.writer.begin_reply(conn.profile.protocol, shape, reply)
+        self.writer.begin_reply(state.profile.protocol, shape, reply)
     }
 
     /// Writes a reply of any type to a call that may be audited.
     #[inline]
-    pub(crate) fn put_audited(&mut self, shape: ReplyShape, reply: Reply, conn: &mut ConnState) {
+    pub(crate) fn put_audited(&mut self, shape: ReplyShape, reply: Reply, state: &mut ConnState) {
         self.audited.finish(&reply);
-        self.put(shape, reply, conn);
+        self.put(shape, reply, state);
     }
 
     /// Writes a reply, or keeps the question whose answer it needs.
-    fn respond(&mut self, response: HandlerResponse, conn: &mut ConnState) {
+    fn respond(&mut self, response: HandlerResponse, state: &mut ConnState) {
         debug_assert!(self.question.is_none(), "an earlier reply waits for its answer");
         match response {
-            HandlerResponse::Now(reply, shape) => self.put_audited(shape, reply, conn),
+            HandlerResponse::Now(reply, shape) => self.put_audited(shape, reply, state),
             HandlerResponse::Submit(question, shape) => self.question = Some((question, shape)),
         }
     }
@@ -237,32 +237,37 @@ impl Responder {
     }
 
     /// Takes the node's answer to the latest question. Outside of a transaction it is the reply.
-    pub(crate) fn take_answer(&mut self, shape: ReplyShape, answer: Reply, conn: &mut ConnState) {
+    pub(crate) fn take_answer(&mut self, shape: ReplyShape, answer: Reply, state: &mut ConnState) {
         let Some(mut reply) = self.asking.take() else {
-            return self.put_audited(shape, answer, conn);
+            return self.put_audited(shape, answer, state);
         };
         reply.answer(answer);
-        let response = reply.resume(conn);
-        self.continue_exec(*reply, response, conn);
+        let response = reply.resume(state);
+        self.continue_exec(*reply, response, state);
     }
 
     /// Writes the reply to EXEC, or keeps a question that must be answered first.
-    fn reply_to_exec(&mut self, mut reply: ExecReply, outcome: Outcome, conn: &mut ConnState) {
-        let response = reply.finish(outcome, conn);
-        self.continue_exec(reply, response, conn);
+    fn reply_to_exec(&mut self, mut reply: ExecReply, outcome: Outcome, state: &mut ConnState) {
+        let response = reply.finish(outcome, state);
+        self.continue_exec(reply, response, state);
     }
 
     /// Takes the next step of the reply to EXEC.
-    fn continue_exec(&mut self, reply: ExecReply, response: HandlerResponse, conn: &mut ConnState) {
+    fn continue_exec(
+        &mut self,
+        reply: ExecReply,
+        response: HandlerResponse,
+        state: &mut ConnState,
+    ) {
         if matches!(response, HandlerResponse::Submit(..)) {
             self.await_answer(Box::new(reply));
         } else if reply.is_barrier()
-            && let Some(exec) = conn.calls.run.shown.last_mut()
+            && let Some(exec) = state.calls.run.shown.last_mut()
         {
             // MONITOR shows EXEC in the database that the transaction has selected.
-            exec.database = conn.profile.database;
+            exec.database = state.profile.database;
         }
-        self.respond(response, conn);
+        self.respond(response, state);
     }
 }
 
@@ -280,9 +285,9 @@ impl Responder {
     }
 
     /// Writes a message now.
-    pub(crate) fn put_push(&mut self, push: &Push, conn: &ConnState) {
-        if !push.is_invalidation() || conn.can_receive_invalidations() {
-            self.writer.put_push(push.encoded(conn.profile.protocol));
+    pub(crate) fn put_push(&mut self, push: &Push, state: &ConnState) {
+        if !push.is_invalidation() || state.can_receive_invalidations() {
+            self.writer.put_push(push.encoded(state.profile.protocol));
         }
     }
 
@@ -292,9 +297,9 @@ impl Responder {
     }
 
     /// Writes the next window of a remote reply. `None` ends the reply.
-    pub(crate) fn put_remote_window(&mut self, window: Option<&[u8]>, conn: &mut ConnState) {
+    pub(crate) fn put_remote_window(&mut self, window: Option<&[u8]>, state: &mut ConnState) {
         self.writer.put_remote_window(window);
-        self.note_part(window.map_or(0, <[u8]>::len), conn);
+        self.note_part(window.map_or(0, <[u8]>::len), state);
     }
 
     /// Lends out the cold reply whose next window is due.
@@ -303,28 +308,28 @@ impl Responder {
     }
 
     /// Takes that reply back, and writes its window.
-    pub(crate) fn return_cold(&mut self, mut reply: Box<ColdReply>, conn: &mut ConnState) {
-        reply.take_errors().into_iter().for_each(|code| conn.calls.count_error(code));
+    pub(crate) fn return_cold(&mut self, mut reply: Box<ColdReply>, state: &mut ConnState) {
+        reply.take_errors().into_iter().for_each(|code| state.calls.count_error(code));
         let added = self.writer.return_cold(reply);
-        self.note_part(added, conn);
+        self.note_part(added, state);
     }
 
     /// Counts a further part of the latest reply.
-    fn note_part(&self, added: usize, conn: &mut ConnState) {
-        note_reply_part(conn, added, self.writer.is_within_reply());
+    fn note_part(&self, added: usize, state: &mut ConnState) {
+        note_reply_part(state, added, self.writer.is_within_reply());
     }
 }
 
 /// The reply for [`Rejected::Busy`]. That reason travels between released nodes, so it cannot carry
 /// the holder of the working memory. The client's node adds the one of its own pool.
 #[cold]
-fn busy(conn: &ConnState) -> Reply {
+fn busy(state: &ConnState) -> Reply {
     let busy = Rejected::Busy.into();
     // The line protocol has its own words.
-    if conn.profile.protocol == Protocol::Line {
+    if state.profile.protocol == Protocol::Line {
         return Reply::Unserved(busy);
     }
-    Reply::error(conn.server_info.limits.working_memory.name_holder(&unserved_text(&busy)))
+    Reply::error(state.server_info.limits.working_memory.name_holder(&unserved_text(&busy)))
 }
 
 #[cfg(test)]
@@ -341,13 +346,13 @@ mod tests {
     #[test]
     fn a_busy_node_names_the_holder_of_its_working_memory() {
         const BUSY: &str = "-TRYAGAIN too many requests in flight: the command was not done";
-        let conn = &mut ConnState::new(1, Arc::new(ServerInfo::new(NodeId(1), "1")));
-        conn.set_protocol(Protocol::Resp2);
-        let memory = Arc::clone(&conn.server_info.limits.working_memory);
+        let state = &mut ConnState::new(1, Arc::new(ServerInfo::new(NodeId(1), "1")));
+        state.set_protocol(Protocol::Resp2);
+        let memory = Arc::clone(&state.server_info.limits.working_memory);
         memory.set_max(8 << 20);
         let mut responder = Responder::new(1_000);
         let mut refuse = || {
-            responder.put(ReplyShape::Plain, Reply::Unserved(Rejected::Busy.into()), conn);
+            responder.put(ReplyShape::Plain, Reply::Unserved(Rejected::Busy.into()), state);
             String::from_utf8(responder.output().take()).unwrap()
         };
         let _negligible = memory.force(Consumer::Query, 256 << 10);
@@ -358,9 +363,9 @@ mod tests {
 
     #[test]
     fn a_question_holds_up_the_later_replies() {
-        let conn = &mut ConnState::new(1, Arc::new(ServerInfo::new(NodeId(1), "1")));
-        conn.set_protocol(Protocol::Resp2);
-        conn.former_trackings = 1;
+        let state = &mut ConnState::new(1, Arc::new(ServerInfo::new(NodeId(1), "1")));
+        state.set_protocol(Protocol::Resp2);
+        state.former_trackings = 1;
         let mut runs = RunQueue::default();
         let one = Action::Reply(Reply::Integer(1));
         let three = Action::Reply(Reply::Integer(3));
@@ -369,12 +374,12 @@ mod tests {
         }
         let transaction = &mut Transaction::default();
         let mut responder = Responder::new(100);
-        responder.write_replies(WriteResults::default(), &mut runs, transaction, conn);
+        responder.write_replies(WriteResults::default(), &mut runs, transaction, state);
         assert_eq!(responder.output().take(), b":1\r\n");
 
         let (_, shape) = responder.take_question().unwrap();
-        responder.take_answer(shape, Reply::Integer(2), conn);
-        responder.resume(&mut runs, transaction, conn);
+        responder.take_answer(shape, Reply::Integer(2), state);
+        responder.resume(&mut runs, transaction, state);
         assert_eq!(responder.output().take(), b":2\r\n:3\r\n");
         assert!(!responder.has_waiting_replies() && !runs.owes_replies());
     }

@@ -64,22 +64,22 @@ impl FirstWrites {
 }
 
 /// The last run in flight that may have caused an invalidation, or may return the old value.
-fn last_run_before(push: &Push, runs: &RunQueue, conn: &ConnState) -> Option<usize> {
+fn last_run_before(push: &Push, runs: &RunQueue, state: &ConnState) -> Option<usize> {
     if !push.is_invalidation() {
         return None;
     }
-    let may_be_own = push.entry.is_some() && conn.caching.tracking.is_some();
+    let may_be_own = push.entry.is_some() && state.caching.tracking.is_some();
     (0..=runs.launched_ahead()).rev().find(|at| {
         let run = runs.at(*at);
         let is_writing = !run.phase.is_open() && run.writes_end() > 0;
-        may_be_own && is_writing || may_be_cached(run, conn)
+        may_be_own && is_writing || may_be_cached(run, state)
     })
 }
 
 /// True for a launched run whose replies the client may cache.
-fn may_be_cached(run: &Run, conn: &ConnState) -> bool {
+fn may_be_cached(run: &Run, state: &ConnState) -> bool {
     let caches_all =
-        conn.profile.broadcasts || conn.ending_tracking.is_some() || conn.former_trackings > 0;
+        state.profile.broadcasts || state.ending_tracking.is_some() || state.former_trackings > 0;
     !run.phase.is_open() && (caches_all || run.scripts.tracks_keys || !run.keys.read.is_empty())
 }
 

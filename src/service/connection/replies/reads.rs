@@ -38,13 +38,13 @@ impl Connection {
     /// reply must wait for space in the output, or for the node.
     #[inline(always)]
     pub(crate) fn reply_to_read(&mut self, cursor: ReadCursor, outcome: Outcome) -> bool {
-        let Connection { responder, runs, transaction, state: conn, .. } = self;
+        let Connection { responder, runs, transaction, state, .. } = self;
         let shape = runs.current_mut().pass_read(cursor);
         note_watch_outcome(&outcome, runs, transaction);
-        conn.calls.look_up(shape, &outcome);
-        responder.put(shape, conn.server_info.limits.reply(shape, outcome), conn);
+        state.calls.look_up(shape, &outcome);
+        responder.put(shape, state.server_info.limits.reply(shape, outcome), state);
         let run = runs.current_mut();
-        let must_wait = run.is_deferred_due() && !responder.answer_deferred(run, conn);
+        let must_wait = run.is_deferred_due() && !responder.answer_deferred(run, state);
         !must_wait && !responder.writer.is_full()
     }
 
@@ -52,14 +52,14 @@ impl Connection {
     #[inline(always)]
     pub(crate) fn end_reads(&mut self) {
         self.become_idle();
-        let Connection { responder, runs, transaction, state: conn, .. } = self;
+        let Connection { responder, runs, transaction, state, .. } = self;
         // The replies that need no further outcome must not wait for the rest of the run.
         let run = runs.current_mut();
         if responder.has_question()
             || !run.finish()
-                && (run.is_deferred_due() || run.has_refusal() || run.is_message_due(conn))
+                && (run.is_deferred_due() || run.has_refusal() || run.is_message_due(state))
         {
-            responder.write_replies(WriteResults::default(), runs, transaction, conn);
+            responder.write_replies(WriteResults::default(), runs, transaction, state);
         }
     }
 

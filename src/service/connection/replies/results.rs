@@ -24,16 +24,16 @@ impl Responder {
         &mut self,
         runs: &mut RunQueue,
         transaction: &mut Transaction,
-        conn: &mut ConnState,
+        state: &mut ConnState,
     ) -> bool {
         self.writer.note_sent();
         if !self.has_waiting_replies() {
             return false;
         }
         let added = self.writer.continue_reply();
-        self.note_part(added, conn);
+        self.note_part(added, state);
         if let Some(results) = self.unreplied.take() {
-            self.write_replies(results, runs, transaction, conn);
+            self.write_replies(results, runs, transaction, state);
         }
         !self.has_waiting_replies() && std::mem::take(&mut self.owes_flush)
     }
@@ -44,23 +44,23 @@ impl Responder {
         mut results: WriteResults,
         runs: &mut RunQueue,
         transaction: &mut Transaction,
-        conn: &mut ConnState,
+        state: &mut ConnState,
     ) {
         let start = runs.current().answered();
         let offset = runs.current().offset();
         while self.may_reply() {
             let run = runs.current_mut();
             if run.is_deferred_due() {
-                self.answer_deferred(run, conn);
+                self.answer_deferred(run, state);
             } else if run.answered() < results.end {
-                self.reply_to_write(&mut results, runs, transaction, conn);
-            } else if !run.has_refusal() || !self.reply_with_refusal(runs, transaction, conn) {
+                self.reply_to_write(&mut results, runs, transaction, state);
+            } else if !run.has_refusal() || !self.reply_with_refusal(runs, transaction, state) {
                 let run = runs.current_mut();
-                if !run.is_message_due(conn) {
+                if !run.is_message_due(state) {
                     break;
                 }
                 run.next_shape();
-                self.send_carried(run, conn);
+                self.send_carried(run, state);
             }
         }
         if self.question.is_none() && runs.current_mut().finish() {
@@ -80,9 +80,9 @@ impl Responder {
         results: &mut WriteResults,
         runs: &mut RunQueue,
         transaction: &mut Transaction,
-        conn: &mut ConnState,
+        state: &mut ConnState,
     ) {
-        let is_line = conn.profile.protocol == Protocol::Line;
+        let is_line = state.profile.protocol == Protocol::Line;
         let Some((shape, key)) = runs.current_mut().next_write(is_line) else {
             return results.end = 0;
         };
@@ -90,35 +90,35 @@ impl Responder {
         let reply = match outcome {
             // The most frequent reply needs no `Reply`. The line protocol needs the key for it.
             Some(Outcome::Done) if shape == ReplyShape::Stored && key.is_some() == is_line => {
-                conn.calls.answer(None);
+                state.calls.answer(None);
                 let out = self.writer.output().own();
                 let len = out.len();
-                if conn.wants_reply() {
+                if state.wants_reply() {
                     match key.map(Database::split) {
                         Some((_, key)) => line::write_stored(out, key, results.by),
                         None => out.extend_from_slice(resp::OK),
                     }
                 }
-                return conn.calls.note_reply(out.len() - len);
+                return state.calls.note_reply(out.len() - len);
             }
             Some(outcome) if shape == ReplyShape::Exec => {
                 let reply = runs.current_mut().transactions.pop_front().expect("each EXEC has one");
-                return self.reply_to_exec(reply, outcome, conn);
+                return self.reply_to_exec(reply, outcome, state);
             }
             // A run from before the node knew of other groups may be split among them, and then its
             // WATCH can fail alone. An error would promise that the EXEC does nothing.
             Some(Outcome::Failed(_)) if runs.current().has_answered_absorbed_watch() => Reply::OK,
             Some(outcome) => {
                 note_watch_outcome(&outcome, runs, transaction);
-                conn.calls.look_up(shape, &outcome);
-                conn.server_info.limits.reply(shape, outcome)
+                state.calls.look_up(shape, &outcome);
+                state.server_info.limits.reply(shape, outcome)
             }
             None => results.replies.next().unwrap_or_else(|| {
                 debug_assert!(false, "fewer outcomes than commands");
                 Reply::Unserved(Unknown::ResultLost.into())
             }),
         };
-        self.put(shape, reply, conn);
+        self.put(shape, reply, state);
     }
 
     /// Writes the error for the next command. False if that command is not refused.
@@ -127,38 +127,38 @@ impl Responder {
         &mut self,
         runs: &mut RunQueue,
         transaction: &mut Transaction,
-        conn: &mut ConnState,
+        state: &mut ConnState,
     ) -> bool {
         let Some((shape, mut reply)) = runs.current_mut().next_refused() else { return false };
         note_failed_command(runs, transaction);
         if shape == ReplyShape::Exec {
             let may_be_done = matches!(reply, Reply::Unserved(Unserved::Unknown(_)));
             if runs.current().transactions[0].is_local && !may_be_done {
-                self.send_carried(runs.current_mut(), conn);
+                self.send_carried(runs.current_mut(), state);
                 return true;
             }
             let refused = runs.current_mut().transactions.pop_front().expect("each EXEC has one");
-            refused.settle_database(false, conn);
+            refused.settle_database(false, state);
             if let Reply::Unserved(why) = reply
                 && why.is_oom()
             {
                 reply = discarded_for_oom(why);
             }
         }
-        self.put(shape, reply, conn);
+        self.put(shape, reply, state);
         true
     }
 
     /// Executes the next transaction, which has not reached the log and needs no store.
     #[cold]
-    pub(super) fn send_carried(&mut self, run: &mut Run, conn: &mut ConnState) {
+    pub(super) fn send_carried(&mut self, run: &mut Run, state: &mut ConnState) {
         let reply = run.transactions.pop_front().expect("each EXEC has one");
-        self.reply_to_exec(reply, Outcome::All(Vec::new()), conn);
+        self.reply_to_exec(reply, Outcome::All(Vec::new()), state);
     }
 
     /// Answers the deferred requests whose turn has come. False if the next reply must wait.
     #[inline(never)]
-    pub(super) fn answer_deferred(&mut self, run: &mut Run, conn: &mut ConnState) -> bool {
+    pub(super) fn answer_deferred(&mut self, run: &mut Run, state: &mut ConnState) -> bool {
         while self.may_reply()
             && run.is_deferred_due()
             && let Some(Deferred { action, is_refused }) = run.next_deferred()
@@ -166,29 +166,29 @@ impl Responder {
             match action {
                 Action::Reply(reply) if is_refused => {
                     if let Some(code) = reply.error_code() {
-                        conn.calls.count_error(code);
+                        state.calls.count_error(code);
                     }
-                    self.write_reply(ReplyShape::Plain, reply, conn);
+                    self.write_reply(ReplyShape::Plain, reply, state);
                 }
-                Action::Reply(reply) => self.put(ReplyShape::Plain, reply, conn),
+                Action::Reply(reply) => self.put(ReplyShape::Plain, reply, state),
                 Action::Call { spec, request, words, has_return } => {
-                    match spec.run(Args::new(&request, &words), conn, TABLE) {
+                    match spec.run(Args::new(&request, &words), state, TABLE) {
                         Ok(HandlerResponse::Now(reply, ReplyShape::Status)) if !has_return => {
-                            self.respond(HandlerResponse::plain(reply), conn);
+                            self.respond(HandlerResponse::plain(reply), state);
                         }
                         response => {
-                            self.respond(response.unwrap_or_else(HandlerResponse::plain), conn)
+                            self.respond(response.unwrap_or_else(HandlerResponse::plain), state)
                         }
                     }
                 }
-                Action::Exec(reply) => self.reply_to_exec(*reply, Outcome::All(Vec::new()), conn),
-                Action::Push(push) => self.put_push(&push, conn),
-                Action::EndTracking(number) => self.end_tracking(number, conn),
+                Action::Exec(reply) => self.reply_to_exec(*reply, Outcome::All(Vec::new()), state),
+                Action::Push(push) => self.put_push(&push, state),
+                Action::EndTracking(number) => self.end_tracking(number, state),
                 Action::EndFormerTracking => {
-                    conn.former_trackings -= 1;
+                    state.former_trackings -= 1;
                     self.respond(
                         HandlerResponse::Submit(NodeRequest::EndFormerTracking, ReplyShape::Plain),
-                        conn,
+                        state,
                     );
                 }
             }
@@ -197,14 +197,14 @@ impl Responder {
     }
 
     /// Answers the OFF after this number of commands. A later ON or OFF may have superseded it.
-    fn end_tracking(&mut self, number: u64, conn: &mut ConnState) {
-        if conn.ending_tracking.as_ref().is_some_and(|it| it.1 == number) {
+    fn end_tracking(&mut self, number: u64, state: &mut ConnState) {
+        if state.ending_tracking.as_ref().is_some_and(|it| it.1 == number) {
             self.respond(
                 HandlerResponse::Submit(NodeRequest::Track(None), ReplyShape::Plain),
-                conn,
+                state,
             );
         } else {
-            self.put(ReplyShape::Plain, Reply::OK, conn);
+            self.put(ReplyShape::Plain, Reply::OK, state);
         }
     }
 }

@@ -89,14 +89,14 @@ impl Connection {
 }
 
 /// Launches the newest run. False if it has to wait until it is the oldest.
-fn launch_newest(runs: &mut RunQueue, has_input: bool, now: Now, conn: &ConnState) -> bool {
+fn launch_newest(runs: &mut RunQueue, has_input: bool, now: Now, state: &ConnState) -> bool {
     // Messages alone stay out of the log, unless they hold up a request that cannot join them.
     let holds_up = runs.current().has_only_messages() && has_input;
     // A scan cannot go through the log before a write, and must not see that write.
     let may_launch = (runs.current().needs_majority() || holds_up)
         && (runs.current().only_reads() && !holds_up || !runs.others().any(Run::is_unlogged));
     if may_launch {
-        runs.current_mut().launch_early(holds_up, now, conn.node.clock);
+        runs.current_mut().launch_early(holds_up, now, state.node.clock);
     }
     may_launch
 }

@@ -107,54 +107,54 @@ impl Connection {
 /// last `bytes` of them are in the receive buffer.
 #[cold]
 fn note_requests(
-    conn: &mut ConnState,
+    state: &mut ConnState,
     reader: &RequestReader,
     writer: &ReplyWriter,
     took: Duration,
     bytes: usize,
     slow: Option<usize>,
 ) {
-    let protocol = conn.profile.protocol;
+    let protocol = state.profile.protocol;
     // The bytes of a request of several megabytes may be gone already.
     let mut requests = reader.consumed(bytes).unwrap_or_default();
-    let mut saved = std::mem::take(&mut conn.calls.run.requests);
+    let mut saved = std::mem::take(&mut state.calls.run.requests);
     if !saved.is_empty() {
         saved.extend_from_slice(requests);
         requests = &saved;
     }
-    let answered = &mut conn.calls.answered;
+    let answered = &mut state.calls.answered;
     if let Some(count) = slow {
-        let earlier = conn.calls.queued.as_deref();
+        let earlier = state.calls.queued.as_deref();
         answered.slow.extend(slow_calls(earlier, requests, protocol, took, count));
     }
-    answered.shown.extend(std::mem::take(&mut conn.calls.run.shown));
-    if conn.calls.counts_keys {
-        note_large_replies(conn, requests, writer.is_within_reply());
-        note_uses(&mut conn.calls, requests, protocol, took);
+    answered.shown.extend(std::mem::take(&mut state.calls.run.shown));
+    if state.calls.counts_keys {
+        note_large_replies(state, requests, writer.is_within_reply());
+        note_uses(&mut state.calls, requests, protocol, took);
     }
     // SLOWLOG needs the queued requests when their EXEC turns out to be slow.
-    if conn.calls.run.ends_in_multi {
+    if state.calls.run.ends_in_multi {
         let kept = Some(requests).filter(|requests| !requests.is_empty());
-        conn.calls.queued.get_or_insert_default().add(kept, requests.len().max(bytes));
+        state.calls.queued.get_or_insert_default().add(kept, requests.len().max(bytes));
     } else {
-        conn.calls.queued = None;
+        state.calls.queued = None;
     }
 }
 
 /// Keeps a request for MONITOR, which shows it once its run is answered.
 #[cold]
-fn show_request(conn: &mut ConnState, request: Args<'_>) {
-    let database = conn.next_database();
+fn show_request(state: &mut ConnState, request: Args<'_>) {
+    let database = state.next_database();
     if request.end() <= COPIED_BYTES_MAX {
         let line = |words| MonitorLine { database, is_of_script: false, words };
-        conn.calls.run.shown.extend(command::shown(request).map(line));
+        state.calls.run.shown.extend(command::shown(request).map(line));
     }
 }
 
 /// Counts a request as refused, if its command exists.
-fn reject(conn: &mut ConnState, words: Args<'_>) {
+fn reject(state: &mut ConnState, words: Args<'_>) {
     // A long request may be dropped before its first word has ended.
     if let Some(spec) = words.rest(0).next().and_then(command::find) {
-        conn.calls.reject(spec.named(words).name);
+        state.calls.reject(spec.named(words).name);
     }
 }

@@ -25,7 +25,7 @@ use crate::connection::{AnswerUse, Connection};
 /// Queues a command between MULTI and EXEC. An error is the reply.
 fn queue(
     transaction: &mut Transaction,
-    conn: &mut ConnState,
+    state: &mut ConnState,
     call: Call<'_>,
 ) -> Result<Reply, Reply> {
     let Call { spec, args, mode } = call;
@@ -35,9 +35,9 @@ fn queue(
             Err(Reply::error("ERR Command not allowed inside a transaction"))
         }
         Handler::Store(_) => {
-            let database = conn.next_database();
+            let database = state.next_database();
             let mut names = Vec::new();
-            let parsed = read(spec, args, database, &mut names, true, conn);
+            let parsed = read(spec, args, database, &mut names, true, state);
             if parsed.as_ref().is_err_and(|error| *error == SHORT_OF_MEMORY) {
                 return Err(SHORT_OF_MEMORY);
             }
@@ -46,14 +46,14 @@ fn queue(
             {
                 reads.note_store(&parsed.command, spec, args, database);
             }
-            parsed.iter().for_each(|parsed| conn.caching.note(&parsed.command));
-            transaction.push_store(spec.name, parsed, conn)
+            parsed.iter().for_each(|parsed| state.caching.note(&parsed.command));
+            transaction.push_store(spec.name, parsed, state)
         }
         Handler::Script(parse) => {
-            let step = parse(args).and_then(|step| step.admitted(conn.next_database(), conn));
-            transaction.push_script(spec.name, args.end(), step, conn)
+            let step = parse(args).and_then(|step| step.admitted(state.next_database(), state));
+            transaction.push_script(spec.name, args.end(), step, state)
         }
-        _ => transaction.push_session(spec, args, conn),
+        _ => transaction.push_session(spec, args, state),
     }
 }
 
@@ -61,27 +61,27 @@ fn queue(
 #[inline(always)]
 fn note_keys(
     run: &mut Run,
-    conn: &mut ConnState,
+    state: &mut ConnState,
     transaction: &Transaction,
     command: &Command<'_>,
 ) {
     if matches!(command, Command::Watch(_)) {
-        run.note_watch(command, transaction.epoch(), conn);
+        run.note_watch(command, transaction.epoch(), state);
     }
-    if conn.caching.tracking.is_some() {
-        conn.caching.note(command);
-        run.take_keys(conn);
+    if state.caching.tracking.is_some() {
+        state.caching.note(command);
+        run.take_keys(state);
     }
 }
 
 /// True if the requests before a refused one may remove the reason: a deletion frees memory,
 /// and the rights to an index depend on its definition.
-fn may_be_lifted(refused: &AdmissionError<'_>, words: Args<'_>, conn: &ConnState) -> bool {
+fn may_be_lifted(refused: &AdmissionError<'_>, words: Args<'_>, state: &ConnState) -> bool {
     match refused {
         AdmissionError::Other(reply) => matches!(reply, Reply::Unserved(_)),
         AdmissionError::Unauthenticated(_) => false,
         // The audit log gets the events of earlier scripts first.
-        AdmissionError::Denied(..) if conn.audited.is_some() => true,
+        AdmissionError::Denied(..) if state.audited.is_some() => true,
         AdmissionError::Denied(..) => {
             words.at(0).get(..3).is_some_and(|it| it.eq_ignore_ascii_case(b"ft."))
         }
@@ -121,11 +121,11 @@ impl Connection {
         };
         if spec.is_keyless_or_noscript {
             let owes = self.runs.owes_replies();
-            let Connection { state: conn, responder, transaction, index_checks, .. } = self;
-            if conn.audited.is_some() && !responder.audit(spec, args, owes, transaction, conn) {
+            let Connection { state, responder, transaction, index_checks, .. } = self;
+            if state.audited.is_some() && !responder.audit(spec, args, owes, transaction, state) {
                 return Taken::NotYet;
             }
-            let due = spec.is_noscript.then(|| index_checks.due(spec, args, len, conn));
+            let due = spec.is_noscript.then(|| index_checks.due(spec, args, len, state));
             if let Some(due) = due.flatten() {
                 return self.check_index(len, spec, due);
             }

@@ -55,9 +55,15 @@ impl Connection {
         let watched_bytes = self.transaction.watched_bytes();
         let _scratch =
             (watched_bytes > KEEP_BYTES).then(|| self.state.count_scratch(2 * watched_bytes));
-        let Connection { transaction, runs, state: conn, .. } = self;
-        if !push_transaction(transaction, &pending, messages, needs_store, runs.current_mut(), conn)
-        {
+        let Connection { transaction, runs, state, .. } = self;
+        if !push_transaction(
+            transaction,
+            &pending,
+            messages,
+            needs_store,
+            runs.current_mut(),
+            state,
+        ) {
             return Taken::NotYet;
         }
         if stays_together {
@@ -112,9 +118,9 @@ fn push_transaction(
     messages: Vec<Vec<u8>>,
     needs_store: bool,
     run: &mut Run,
-    conn: &mut ConnState,
+    state: &mut ConnState,
 ) -> bool {
-    let route = Route::through_log(conn);
+    let route = Route::through_log(state);
     let len = transaction.command_len()
         + Watched::bytes_of(pending.iter().map(|(key, _)| &key[..]))
         + messages.iter().map(Vec::len).sum::<usize>();
@@ -126,7 +132,7 @@ fn push_transaction(
             commands = [exec.commands, &messages.concat()[..]].concat();
             exec.commands = &commands;
         }
-        return run.push_exec(exec, !needs_store, route, len, conn);
+        return run.push_exec(exec, !needs_store, route, len, state);
     }
     if run.has_commands() {
         return false;
@@ -134,15 +140,15 @@ fn push_transaction(
     let steps = transaction.take_steps(messages);
     let mut watched = transaction.watched();
     watched.extend_from_slice(pending);
-    run.push_transaction(steps, watched, route, len, conn);
+    run.push_transaction(steps, watched, route, len, state);
     // As in Redis, MONITOR shows EXEC after the commands of its scripts.
-    conn.calls.run.script_at = conn.calls.run.shown.len();
+    state.calls.run.script_at = state.calls.run.shown.len();
     true
 }
 
 /// True if the first request in the input needs the database that an EXEC in flight decides.
-pub(crate) fn awaits_database(reader: &RequestReader, conn: &ConnState) -> bool {
-    if conn.selecting.is_empty() || conn.queued_database.is_some() {
+pub(crate) fn awaits_database(reader: &RequestReader, state: &ConnState) -> bool {
+    if state.selecting.is_empty() || state.queued_database.is_some() {
         return false;
     }
     let args = reader.request();
@@ -150,5 +156,5 @@ pub(crate) fn awaits_database(reader: &RequestReader, conn: &ConnState) -> bool 
         matches!(spec.handler, Handler::Store(_) | Handler::Script(_) | Handler::With)
             || spec.name == "watch"
     });
-    has_keys || conn.is_limited || conn.node.is_monitored
+    has_keys || state.is_limited || state.node.is_monitored
 }

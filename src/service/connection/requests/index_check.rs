@@ -48,28 +48,28 @@ impl IndexChecks {
         spec: &CommandSpec,
         args: Args<'_>,
         len: usize,
-        conn: &ConnState,
+        state: &ConnState,
     ) -> Option<Result<Vec<Bytes>, Reply>> {
         let Handler::Store(parse) = spec.handler else { return None };
         if spec.group != "search" {
             return None;
         }
         // A wrong request gets its own error, as does one that this group's log may not hold.
-        let command = parse(args).ok().filter(|it| conn.may_log(&it.command))?.command;
+        let command = parse(args).ok().filter(|it| state.may_log(&it.command))?.command;
         let words = match index_check_words(&command, args) {
-            Some(_) if conn.next_database() != Database::ZERO => {
+            Some(_) if state.next_database() != Database::ZERO => {
                 let text = "ERR the documents of an index are in database 0: select it";
                 return Some(Err(Reply::error(text)));
             }
             Some(words) => words,
             // A transaction can change the catalog only if there is no other group.
-            None if conn.node.has_groups
-                && conn.profile.queued.is_none()
+            None if state.node.has_groups
+                && state.profile.queued.is_none()
                 && let Some(words) = cutoffs_query(&command) =>
             {
                 words
             }
-            None if conn.node.has_groups && command.level() > Level::SEARCH => {
+            None if state.node.has_groups && command.level() > Level::SEARCH => {
                 vec![INDEX_CHECK_ROW.name.into()]
             }
             None => return None,
@@ -77,11 +77,11 @@ impl IndexChecks {
         let Some(check) = self.latest.as_mut().filter(|it| it.words == words) else {
             return Some(Ok(words));
         };
-        if conn.profile.commands == check.commands + 1 && len <= check.later_bytes {
+        if state.profile.commands == check.commands + 1 && len <= check.later_bytes {
             check.commands += 1;
             check.later_bytes -= len;
         }
-        match check.answer.as_ref().filter(|_| conn.profile.commands == check.commands) {
+        match check.answer.as_ref().filter(|_| state.profile.commands == check.commands) {
             None => Some(Ok(words)),
             Some(Reply::Boolean(true) | Reply::Simple(_) | Reply::Bulk(_)) => None,
             Some(error) => Some(Err(error.clone())),
@@ -94,15 +94,15 @@ impl IndexChecks {
         words: Vec<Bytes>,
         spec: &'static CommandSpec,
         later_bytes: usize,
-        conn: &ConnState,
+        state: &ConnState,
     ) -> NodeRequest {
-        let commands = conn.profile.commands;
+        let commands = state.profile.commands;
         let check = IndexCheck { words: words.clone(), commands, later_bytes, answer: None };
         self.latest = Some(Box::new(check));
         let row = if words[0] == CUTOFFS_ROW.name { CUTOFFS_ROW } else { INDEX_CHECK_ROW };
-        let user = conn.profile.user.clone();
+        let user = state.profile.user.clone();
         NodeRequest::Search(Arc::new(SearchCall {
-            deletable: changeable_prefixes(user.rights(), spec).filter(|_| conn.is_limited),
+            deletable: changeable_prefixes(user.rights(), spec).filter(|_| state.is_limited),
             user,
             ..SearchCall::of_node(row, words)
         }))
@@ -115,10 +115,10 @@ impl IndexChecks {
 
     /// Gives the current request the cutoffs that its check has read, if any.
     #[inline]
-    pub fn add_cutoffs(&self, command: &mut Command<'_>, conn: &ConnState) {
+    pub fn add_cutoffs(&self, command: &mut Command<'_>, state: &ConnState) {
         if let Some(check) = &self.latest
             && let Command::ChangeCatalog(change) = command
-            && check.commands == conn.profile.commands
+            && check.commands == state.profile.commands
         {
             change.cutoffs = check.answer.as_ref().and_then(cutoffs_in);
         }

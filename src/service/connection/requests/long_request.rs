@@ -181,9 +181,9 @@ impl LongRequest {
         &mut self,
         reader: &mut RequestReader,
         transaction: &Transaction,
-        conn: &ConnState,
+        state: &ConnState,
     ) -> Admission {
-        let limits = &conn.server_info.limits;
+        let limits = &state.server_info.limits;
         let size = RequestSize::of(reader, transaction);
         let is_long = size.arrived_len.min(size.known_len) >= STEP_BYTES
             && size.memory > limits.working_memory.small_bytes();
@@ -196,7 +196,7 @@ impl LongRequest {
         if !is_long {
             return Admission::Granted;
         }
-        let too_long = self.is_too_long(size, reader, conn).then_some(TOO_LONG);
+        let too_long = self.is_too_long(size, reader, state).then_some(TOO_LONG);
         if let Some(reason) = too_long.or(transaction.dropped_for()) {
             return Admission::Refused(reason);
         }
@@ -212,15 +212,15 @@ impl LongRequest {
     }
 
     /// True if no wait would give the request its memory.
-    fn is_too_long(&self, size: RequestSize, reader: &RequestReader, conn: &ConnState) -> bool {
-        let memory = &conn.server_info.limits.working_memory;
+    fn is_too_long(&self, size: RequestSize, reader: &RequestReader, state: &ConnState) -> bool {
+        let memory = &state.server_info.limits.working_memory;
         // The received bytes are freed before the store makes its copy.
         let peak = size.memory - size.known_len;
         // Until its admission, earlier requests hold the memory that it will get.
         let is_admitted = self.admitted_len > 0;
         // An admitted request has the block for its bytes already.
         let missing = if is_admitted { peak - size.known_len } else { peak };
-        if is_admitted && lacks_memory_for_copies(missing, reader, conn) {
+        if is_admitted && lacks_memory_for_copies(missing, reader, state) {
             return true;
         }
         // A shorter one is never refused, because it may be a deletion that frees the memory.
@@ -233,13 +233,13 @@ impl LongRequest {
 
 /// True if the request is huge, and the process lacks the memory for its worst case. Apply
 /// cannot refuse a copy.
-fn lacks_memory_for_copies(missing: usize, reader: &RequestReader, conn: &ConnState) -> bool {
-    let memory = &conn.server_info.limits.working_memory;
+fn lacks_memory_for_copies(missing: usize, reader: &RequestReader, state: &ConnState) -> bool {
+    let memory = &state.server_info.limits.working_memory;
     let len = reader.announced_len();
     if len <= memory.max() / HUGE_PARTS {
         return false;
     }
-    let is_eventual = conn.profile.consistency == Consistency::Eventual
+    let is_eventual = state.profile.consistency == Consistency::Eventual
         || reader.word_count() > 0 && reader.request().is(0, "with");
     let copies = if is_eventual { FURTHER_EVENTUAL_COPIES } else { FURTHER_COPIES };
     // The allocator rounds each copy up.

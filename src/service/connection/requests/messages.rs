@@ -27,11 +27,11 @@ use crate::connection::transaction::exec_reply::{ExecReply, Item};
 const CARRIED_BYTES_MAX: usize = 64 << 10;
 
 /// The encoded command for each PUBLISH among these items. One that is refused becomes its reply.
-fn encode_messages(items: &mut [Item], conn: &mut ConnState) -> Vec<Vec<u8>> {
+fn encode_messages(items: &mut [Item], state: &mut ConnState) -> Vec<Vec<u8>> {
     let mut encoded = Vec::new();
     for item in items.iter_mut().filter(|item| item.publishes()) {
         let Item::Session { spec, request, words, .. } = item else { continue };
-        match spec.run(Args::new(request, words), conn, TABLE) {
+        match spec.run(Args::new(request, words), state, TABLE) {
             Ok(HandlerResponse::Submit(NodeRequest::Publish(publication), _)) => {
                 let Publication { is_sharded, ref channel, ref message } = publication;
                 let relay = Scripted::Relay { is_sharded, channel, message };
@@ -51,15 +51,15 @@ pub(crate) fn carries_messages(
     len: usize,
     needs_store: bool,
     runs: &RunQueue,
-    conn: &ConnState,
+    state: &ConnState,
 ) -> bool {
     let has_scripts = runs.has_had_jobs() || runs.iter().any(Run::has_scripts);
     let may_be_overtaken =
-        has_scripts && conn.mixes_scripts() || conn.server_info.config.notifies_keyspace();
+        has_scripts && state.mixes_scripts() || state.server_info.config.notifies_keyspace();
     // A message by itself needs no majority.
     may_be_overtaken
         && (needs_store || runs.iter().any(Run::needs_majority))
-        && conn.overlaps_runs()
+        && state.overlaps_runs()
         && len <= CARRIED_BYTES_MAX
 }
 
@@ -68,7 +68,7 @@ pub(crate) fn carried_messages(
     transaction: &mut Transaction,
     needs_store: bool,
     runs: &RunQueue,
-    conn: &mut ConnState,
+    state: &mut ConnState,
 ) -> Vec<Vec<u8>> {
     let mut messages = Vec::new();
     if !transaction.items().iter().any(Item::publishes) {
@@ -78,13 +78,13 @@ pub(crate) fn carried_messages(
     // The messages of a script leave with the entry, so the earlier ones must be in it too.
     let mut later = transaction.items().iter().skip_while(|item| !item.publishes());
     let precedes_script = later.any(|item| matches!(item, Item::Script(..)));
-    if precedes_script && conn.node.level.rules().orders_messages
-        || !transaction.is_barrier(conn) && carries_messages(len, needs_store, runs, conn)
+    if precedes_script && state.node.level.rules().orders_messages
+        || !transaction.is_barrier(state) && carries_messages(len, needs_store, runs, state)
     {
-        messages = encode_messages(transaction.items_mut(), conn);
+        messages = encode_messages(transaction.items_mut(), state);
     }
     // The keyspace notification of a later write must not overtake a message.
-    if messages.is_empty() && conn.server_info.config.notifies_keyspace() {
+    if messages.is_empty() && state.server_info.config.notifies_keyspace() {
         transaction.set_barrier();
     }
     messages

@@ -146,13 +146,13 @@ impl Connection {
     #[inline(never)]
     fn advance(&mut self) {
         self.save_requests();
-        let Connection { responder, runs, transaction, state: conn, .. } = self;
-        runs.advance(&mut conn.calls);
+        let Connection { responder, runs, transaction, state, .. } = self;
+        runs.advance(&mut state.calls);
         let run = runs.current_mut();
         if run.phase.is_open() && run.messages > 0 && !run.needs_majority() {
             run.bypass_log();
         }
-        responder.write_replies(WriteResults::default(), runs, transaction, conn);
+        responder.write_replies(WriteResults::default(), runs, transaction, state);
     }
 
     /// Takes the first request in the input.

@@ -8,7 +8,7 @@ use nodesync_base::types::groups::SlotSet;
 use nodesync_base::types::{Consistency, Index};
 
 use crate::connection::Connection;
-use crate::node_view::{NodeView, is_level_awaited, layout_revision};
+use crate::node_view::{NodeView, has_groups, is_level_awaited};
 
 impl Connection {
     /// Calls a function that takes requests, with the present state of the node.
@@ -28,18 +28,18 @@ impl Connection {
         node.is_level_pending = is_level_awaited(view);
         node.level = view.level();
         if !node.level.rules().has_databases {
-            node.has_restored_databases =
-                view.store().is_some_and(|store| store.published.has_other_databases());
+            node.has_restored_databases = view.store().published.has_other_databases();
         }
-        let has_groups = layout_revision(view) > 0;
-        node.has_groups = has_groups;
-        node.refuses_writes = view.store().is_some_and(|store| store.following.refuses_writes());
+        node.has_groups = has_groups(view);
+        node.refuses_writes = view.store().following.refuses_writes();
         node.is_at_standby = view.is_standby();
         node.clock = view.clock();
         node.is_monitored = view.is_monitored();
         self.state.set_counts_keys(view.counts_keys());
         let profile = self.profile();
-        if has_groups && (profile.is_slot_aware() || profile.consistency == Consistency::Eventual) {
+        if self.state.node.has_groups
+            && (profile.is_slot_aware() || profile.consistency == Consistency::Eventual)
+        {
             self.note_foreign_slots(view);
         }
         let before = self.state.refused_for_memory();
@@ -54,7 +54,7 @@ impl Connection {
     /// Notes which slots other groups own.
     #[cold]
     fn note_foreign_slots(&mut self, view: &impl NodeView) {
-        let Some(store) = view.store() else { return };
+        let store = view.store();
         let revision = store.layout_revision();
         if mem::replace(&mut self.redirects_revision, revision) != revision
             && let Some(layout) = store.layout()

@@ -16,15 +16,15 @@ pub(crate) fn moved(
     request: Args<'_>,
     transaction: &Transaction,
     runs: &RunQueue,
-    conn: &ConnState,
+    state: &ConnState,
 ) -> Option<HandlerResponse> {
     // A transaction and its watches belong to this connection.
     let is_bound =
         transaction.is_open() || transaction.watches() || runs.has_watch(transaction.epoch());
-    if is_bound || !conn.profile.is_slot_aware() {
+    if is_bound || !state.profile.is_slot_aware() {
         return None;
     }
-    let Call { spec, args, .. } = admit(conn, request).ok()?;
+    let Call { spec, args, .. } = admit(state, request).ok()?;
     // Every node has all shard channels.
     if spec.names_channels() || spec.name == "watch" {
         return None;
@@ -32,7 +32,7 @@ pub(crate) fn moved(
     let mut slots = spec.key_words(args, args.count()).map(|(at, _)| key_slot(args.at(at)));
     let first = slots.next()?;
     // Keys of several slots have no single owner, so this node forwards the command.
-    let is_foreign = conn.node.foreign_slots.as_ref()?.get(first);
+    let is_foreign = state.node.foreign_slots.as_ref()?.get(first);
     (is_foreign && slots.all(|slot| slot == first)).then_some(HandlerResponse::Submit(
         NodeRequest::Shard(ShardQuery::Moved(first)),
         ReplyShape::Plain,

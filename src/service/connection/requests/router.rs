@@ -40,14 +40,14 @@ impl Router {
         mode: Option<Consistency>,
         len: usize,
         runs: &RunQueue,
-        conn: &ConnState,
+        state: &ConnState,
     ) -> Choice {
-        let consistency = mode.unwrap_or_else(|| conn.consistency_of(command));
+        let consistency = mode.unwrap_or_else(|| state.consistency_of(command));
         let own = match Route::of(command, consistency) {
             // A standby holds no eventual writes. In a replica of Redis the log must refuse the
             // write, unless REPLICAOF NO ONE has come before it.
-            Route::Stamp if conn.node.is_at_standby || conn.node.refuses_writes => Route::Update,
-            Route::Stamp if mode.is_none() && self.is_update(command, len, runs, conn) => {
+            Route::Stamp if state.node.is_at_standby || state.node.refuses_writes => Route::Update,
+            Route::Stamp if mode.is_none() && self.is_update(command, len, runs, state) => {
                 Route::Update
             }
             route => route,
@@ -55,19 +55,19 @@ impl Router {
         let piggybacks = matches!(own, Route::ReadLocal | Route::Stamp)
             && (runs.current().writes_end() > 0 || runs.has_others())
             && mode.is_none()
-            && !stays_out_of_log(command, len, conn)
-            && may_piggyback(len, runs, conn)
-            && adapt_to_log(command, runs, conn);
+            && !stays_out_of_log(command, len, state)
+            && may_piggyback(len, runs, state)
+            && adapt_to_log(command, runs, state);
         if piggybacks {
-            Choice { route: Route::through_log(conn), own_route: Some(own) }
+            Choice { route: Route::through_log(state), own_route: Some(own) }
         } else {
             Choice { route: own, own_route: None }
         }
     }
 
     /// Notes that the latest blind writes have taken a commit in another group.
-    pub fn note_forwarded_stamp(&mut self, has_more_input: bool, conn: &ConnState) {
-        self.forwarded_stamp_end = has_more_input.then_some(conn.profile.commands);
+    pub fn note_forwarded_stamp(&mut self, has_more_input: bool, state: &ConnState) {
+        self.forwarded_stamp_end = has_more_input.then_some(state.profile.commands);
     }
 
     /// True if a blind write counts as an update, on which later commands can piggyback. In another
@@ -79,15 +79,15 @@ impl Router {
         command: &Command<'_>,
         len: usize,
         runs: &RunQueue,
-        conn: &ConnState,
+        state: &ConnState,
     ) -> bool {
-        let Some(foreign_slots) = &conn.node.foreign_slots else { return false };
+        let Some(foreign_slots) = &state.node.foreign_slots else { return false };
         let run = runs.current();
         let blind = if run.route() == Route::Stamp { run.len() as u64 } else { 0 };
-        let gap = |end: u64| conn.profile.commands.saturating_sub(end + blind);
+        let gap = |end: u64| state.profile.commands.saturating_sub(end + blind);
         let alternates = matches!(self.forwarded_stamp_end.map(gap), Some(1..=ALTERNATION_GAP_MAX));
         let mut is_foreign = false;
-        if alternates && conn.overlaps_runs() || may_piggyback(len, runs, conn) {
+        if alternates && state.overlaps_runs() || may_piggyback(len, runs, state) {
             command.for_each_key(&mut |key| {
                 is_foreign |= foreign_slots.get(key_slot(Database::split(key).1));
             });
@@ -98,19 +98,19 @@ impl Router {
 
 /// True if an eventual read or blind write goes through the log with a write before it. It has to
 /// wait for that commit anyway, and by its own route the next write would wait too.
-pub(crate) fn may_piggyback(len: usize, runs: &RunQueue, conn: &ConnState) -> bool {
-    conn.overlaps_runs() && runs.may_follow_write(Route::through_log(conn), len)
+pub(crate) fn may_piggyback(len: usize, runs: &RunQueue, state: &ConnState) -> bool {
+    state.overlaps_runs() && runs.may_follow_write(Route::through_log(state), len)
 }
 
 /// Lets an eventual command see the node's undrained writes in the log. False if it cannot.
-fn adapt_to_log(command: &mut Command<'_>, runs: &RunQueue, conn: &ConnState) -> bool {
+fn adapt_to_log(command: &mut Command<'_>, runs: &RunQueue, state: &ConnState) -> bool {
     let (database, Command::DbSize(_)) = command.without_database() else {
         // The log gets only the undrained writes to keys that a command names.
         return matches!(command.scope(), Scope::NamedKeys);
     };
     let in_flight: usize = runs.iter().map(|run| run.piggybacked.sizes).sum();
     // Among groups, no single log has the count.
-    let fits = in_flight < EVENTUAL_SIZES_MAX && !conn.node.has_groups;
+    let fits = in_flight < EVENTUAL_SIZES_MAX && !state.node.has_groups;
     if fits {
         *command = InDatabase::eventual_size(database).into();
     }
@@ -123,9 +123,10 @@ pub(crate) fn may_log_watch(
     mode: Option<Consistency>,
     len: usize,
     runs: &RunQueue,
-    conn: &ConnState,
+    state: &ConnState,
 ) -> bool {
-    !conn.node.has_groups || mode.is_none() && runs.may_follow_write(Route::through_log(conn), len)
+    !state.node.has_groups
+        || mode.is_none() && runs.may_follow_write(Route::through_log(state), len)
 }
 
 #[cfg(test)]
@@ -141,8 +142,8 @@ mod tests {
 
     #[test]
     fn an_eventual_command_piggybacks_only_after_a_logged_write() {
-        let mut conn = ConnState::new(1, Arc::new(ServerInfo::new(NodeId(1), "1")));
-        conn.set_consistency(Consistency::Eventual);
+        let mut state = ConnState::new(1, Arc::new(ServerInfo::new(NodeId(1), "1")));
+        state.set_consistency(Consistency::Eventual);
         let mut runs = RunQueue::default();
         for (line, route, own_route) in [
             ("GET k", Route::ReadLocal, None),
@@ -154,14 +155,14 @@ mod tests {
             ("KEYS *", Route::ReadLocal, None),
         ] {
             let (request, spans) = Args::join(&Vec::from_iter(line.split(' '))).unwrap();
-            let call = admit(&conn, Args::new(&request, &spans)).ok().unwrap();
+            let call = admit(&state, Args::new(&request, &spans)).ok().unwrap();
             let mut names = Vec::new();
             let mut parsed =
-                read(call.spec, call.args, Database::ZERO, &mut names, true, &conn).unwrap();
-            let choice = Router::default().choose(&mut parsed.command, call.mode, 9, &runs, &conn);
+                read(call.spec, call.args, Database::ZERO, &mut names, true, &state).unwrap();
+            let choice = Router::default().choose(&mut parsed.command, call.mode, 9, &runs, &state);
             assert_eq!((choice.route, choice.own_route), (route, own_route), "{line}");
             if route == Route::Update {
-                assert!(runs.current_mut().push(&parsed, route, 9, &conn));
+                assert!(runs.current_mut().push(&parsed, route, 9, &state));
             }
         }
     }

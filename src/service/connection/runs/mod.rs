@@ -199,10 +199,10 @@ impl RunQueue {
 
     /// The run at this position as a job, whose request holds `request_bytes` of working memory.
     /// `None` if the run has neither steps nor commands to give.
-    pub fn job_of(&mut self, at: usize, request_bytes: usize, conn: &ConnState) -> Option<Job> {
+    pub fn job_of(&mut self, at: usize, request_bytes: usize, state: &ConnState) -> Option<Job> {
         let follows_message = self.iter().take(at).any(|run| run.next_publication().is_some());
         self.jobs += 1;
-        let caller = Caller::new(conn, self.jobs);
+        let caller = Caller::new(state, self.jobs);
         let run = self.at_mut(at);
         if run.steps().is_empty() && (run.has_scripts() || run.unanswered().is_empty()) {
             return None;

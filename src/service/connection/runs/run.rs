@@ -62,8 +62,8 @@ impl Route {
     }
 
     /// The route of a connection's writes that depend on stored values.
-    pub(crate) fn through_log(conn: &ConnState) -> Route {
-        match conn.profile.consistency {
+    pub(crate) fn through_log(state: &ConnState) -> Route {
+        match state.profile.consistency {
             Consistency::Strong => Route::Strong,
             Consistency::Eventual => Route::Update,
         }
@@ -72,10 +72,10 @@ impl Route {
 
 /// True if no log may get this command, whose request was `len` bytes long.
 #[inline(always)]
-pub(crate) fn stays_out_of_log(command: &Command<'_>, len: usize, conn: &ConnState) -> bool {
+pub(crate) fn stays_out_of_log(command: &Command<'_>, len: usize, state: &ConnState) -> bool {
     command.seeks_names()
         || matches!(command, Command::Watch(watch)
-            if watch.id.is_none() && !conn.logs_any_watch() || len >= LONG_BATCH_BYTES)
+            if watch.id.is_none() && !state.logs_any_watch() || len >= LONG_BATCH_BYTES)
 }
 
 /// The commands of one run, in order, with the shapes of their replies.
@@ -251,9 +251,9 @@ impl Run {
 
     /// True if the rest of a run among groups begins with a carried message. All before it has
     /// ended and nothing after it is under way, so it needs no log.
-    pub(crate) fn is_message_due(&self, conn: &ConnState) -> bool {
+    pub(crate) fn is_message_due(&self, state: &ConnState) -> bool {
         self.messages > 0
-            && conn.node.has_groups
+            && state.node.has_groups
             && matches!(self.phase, Phase::Launched | Phase::Rest)
             && self.shapes.get(self.answered) == Some(&ReplyShape::Exec)
             && self.transactions.front().is_some_and(|it| it.is_local && it.pending.is_none())
@@ -310,18 +310,18 @@ impl Run {
         parsed: &ParsedCommand<'_>,
         route: Route,
         len: usize,
-        conn: &ConnState,
+        state: &ConnState,
     ) -> bool {
-        let limits = &conn.server_info.limits;
+        let limits = &state.server_info.limits;
         // `len` replaces the encoded length, which is at most that of the RESP request, and a few
         // bytes more than that of a line. The same holds for the writes.
         let is_full = self.shapes.len() >= limits.batch_commands_max
             || self.encoded.len() + self.blind.bytes + len > limits.batch_bytes_max;
-        let is_unlogged = stays_out_of_log(&parsed.command, len, conn);
+        let is_unlogged = stays_out_of_log(&parsed.command, len, state);
         // The first command always joins, so a single command may exceed the limits of a batch.
         if !self.shapes.is_empty() {
             let is_alone = is_unlogged || self.unlogged.is_some();
-            let is_no_step = self.has_scripts() && !self.takes_as_step(&parsed.command, conn);
+            let is_no_step = self.has_scripts() && !self.takes_as_step(&parsed.command, state);
             if is_full || is_alone || is_no_step || route != self.route {
                 return false;
             }
@@ -329,7 +329,7 @@ impl Run {
         self.route = route;
         match &parsed.command {
             command if is_unlogged => self.unlogged = Some(command.to_vec()),
-            command if route == Route::Stamp => self.blind.push(command, conn.node.clock),
+            command if route == Route::Stamp => self.blind.push(command, state.node.clock),
             command => {
                 if len >= LONG_BATCH_BYTES && (self.encoded.is_empty() || len > KEEP_BYTES) {
                     self.encoded.reserve_exact(len);
@@ -355,11 +355,11 @@ impl Run {
         only_publishes: bool,
         route: Route,
         len: usize,
-        conn: &ConnState,
+        state: &ConnState,
     ) -> bool {
         let parsed = ParsedCommand { command: Command::Exec(exec), shape: ReplyShape::Exec };
         let writes_end = self.writes_end;
-        let has_joined = self.push(&parsed, route, len, conn);
+        let has_joined = self.push(&parsed, route, len, state);
         if has_joined && only_publishes {
             self.writes_end = writes_end;
             self.messages += 1;
@@ -368,8 +368,8 @@ impl Run {
     }
 
     /// Notes that the latest command would take this route by itself.
-    pub(crate) fn note_piggybacked(&mut self, own: Route, conn: &ConnState) {
-        if conn.node.has_groups {
+    pub(crate) fn note_piggybacked(&mut self, own: Route, state: &ConnState) {
+        if state.node.has_groups {
             self.piggybacked.mode = Piggybacking::AmongGroups;
         }
         self.piggybacked.routes.push((self.len() - 1, own));
@@ -382,15 +382,15 @@ impl Run {
         &mut self,
         command: &Command<'_>,
         own: Route,
-        conn: &ConnState,
+        state: &ConnState,
     ) {
-        self.note_piggybacked(own, conn);
+        self.note_piggybacked(own, state);
         self.piggybacked.sizes += usize::from(command.is_eventual_size());
     }
 
     /// Notes that the latest command is this WATCH, for the watched keys of this `epoch`.
-    pub(crate) fn note_watch(&mut self, command: &Command<'_>, epoch: u64, conn: &ConnState) {
-        if conn.node.has_groups && !self.is_unlogged() {
+    pub(crate) fn note_watch(&mut self, command: &Command<'_>, epoch: u64, state: &ConnState) {
+        if state.node.has_groups && !self.is_unlogged() {
             self.splitting = Splitting::AtWatches;
         }
         let encoded = if self.is_unlogged() { Vec::new() } else { command.to_vec() };
@@ -451,9 +451,9 @@ impl Run {
     }
 
     /// Takes the tracked keys of the latest command.
-    pub(crate) fn take_keys(&mut self, conn: &mut ConnState) {
-        let bytes = conn.caching.move_keys(&mut self.keys);
-        self.keys.number = conn.profile.commands;
+    pub(crate) fn take_keys(&mut self, state: &mut ConnState) {
+        let bytes = state.caching.move_keys(&mut self.keys);
+        self.keys.number = state.profile.commands;
         self.add_bytes(bytes);
     }
 

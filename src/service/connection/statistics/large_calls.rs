@@ -19,14 +19,14 @@ fn large_call(request: Args<'_>, part: LargePart, len: usize) -> Option<SlowCall
 
 /// Notes those of the answered `requests` whose replies are large. With `goes_on`, the last reply
 /// is only partly written.
-pub(crate) fn note_large_replies(conn: &mut ConnState, requests: &[u8], goes_on: bool) {
-    let [_, len_min] = conn.server_info.config.large_bytes_min();
-    let calls = &mut conn.calls;
+pub(crate) fn note_large_replies(state: &mut ConnState, requests: &[u8], goes_on: bool) {
+    let [_, len_min] = state.server_info.config.large_bytes_min();
+    let calls = &mut state.calls;
     if len_min == usize::MAX || !goes_on && calls.reply_lens.iter().all(|len| *len < len_min) {
         return;
     }
     let mut lens = calls.reply_lens.iter();
-    for_each_request(requests, conn.profile.protocol, |request| match lens.next() {
+    for_each_request(requests, state.profile.protocol, |request| match lens.next() {
         Some(&len) if goes_on && lens.len() == 0 => {
             calls.replying = large_call(request, LargePart::Reply, len).map(Box::new);
         }
@@ -39,21 +39,21 @@ pub(crate) fn note_large_replies(conn: &mut ConnState, requests: &[u8], goes_on:
 
 /// Notes a request, if it is large. Its bytes may be gone by its reply.
 #[cold]
-pub(crate) fn note_large_request(conn: &mut ConnState, request: Args<'_>) {
-    let [len_min, _] = conn.server_info.config.large_bytes_min();
+pub(crate) fn note_large_request(state: &mut ConnState, request: Args<'_>) {
+    let [len_min, _] = state.server_info.config.large_bytes_min();
     let len = request.end() + "\r\n".len();
     if len >= len_min {
-        conn.calls.answered.slow.extend(large_call(request, LargePart::Request, len));
+        state.calls.answered.slow.extend(large_call(request, LargePart::Request, len));
     }
 }
 
 /// Counts a further part of the latest reply. It has `added` this many bytes. With `goes_on`,
 /// it is not the last part.
-pub(crate) fn note_reply_part(conn: &mut ConnState, added: usize, goes_on: bool) {
-    let calls = &mut conn.calls;
+pub(crate) fn note_reply_part(state: &mut ConnState, added: usize, goes_on: bool) {
+    let calls = &mut state.calls;
     if let Some((_, len)) = calls.replying.as_mut().and_then(|call| call.large.as_mut()) {
         *len += added;
-        let [_, len_min] = conn.server_info.config.large_bytes_min();
+        let [_, len_min] = state.server_info.config.large_bytes_min();
         let is_large = *len >= len_min;
         let ended = calls.replying.take_if(|_| !goes_on);
         calls.answered.slow.extend(ended.filter(|_| is_large).map(|call| *call));

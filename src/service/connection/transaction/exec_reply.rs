@@ -135,11 +135,11 @@ impl ExecReply {
     }
 
     /// Decides its SELECT, unless a later one has superseded that.
-    pub fn settle_database(&self, is_executed: bool, conn: &mut ConnState) {
-        if let Some(database) = self.selects.filter(|_| conn.selecting.contains(&self.epoch)) {
-            conn.selecting.start = self.epoch + 1;
+    pub fn settle_database(&self, is_executed: bool, state: &mut ConnState) {
+        if let Some(database) = self.selects.filter(|_| state.selecting.contains(&self.epoch)) {
+            state.selecting.start = self.epoch + 1;
             if is_executed {
-                conn.select(database);
+                state.select(database);
             }
         }
     }
@@ -155,12 +155,12 @@ impl ExecReply {
 
     /// Continues after the store has executed the transaction, with `outcome`. Returns the reply to
     /// EXEC, or a question that must be answered first.
-    pub fn finish(&mut self, mut outcome: Outcome, conn: &mut ConnState) -> HandlerResponse {
+    pub fn finish(&mut self, mut outcome: Outcome, state: &mut ConnState) -> HandlerResponse {
         let is_executed = self.is_executed(&outcome);
         if is_executed && matches!(outcome, Outcome::Failed(_)) {
             outcome = Outcome::All(Vec::new());
         }
-        self.settle_database(is_executed, conn);
+        self.settle_database(is_executed, state);
         let mut outcomes = match outcome {
             Outcome::All(outcomes) => outcomes,
             refusal @ Outcome::Error(_) => return HandlerResponse::plain(Reply::of(refusal)),
@@ -190,7 +190,7 @@ impl ExecReply {
             }
         }
         self.outcomes = outcomes.into_iter();
-        self.resume(conn)
+        self.resume(state)
     }
 
     /// The commands without a reply.
@@ -204,19 +204,19 @@ impl ExecReply {
     }
 
     /// Continues the reply to EXEC. Returns the reply, or the next question.
-    pub fn resume(&mut self, conn: &mut ConnState) -> HandlerResponse {
-        conn.follow_users();
+    pub fn resume(&mut self, state: &mut ConnState) -> HandlerResponse {
+        state.follow_users();
         let ExecReply { items, outcomes, replies, written_keys, database, is_implicit, .. } = self;
         for item in items {
             let (name, reply) = match item {
                 Item::Reply(name, reply) => (name, reply),
                 Item::Store(name, shape) => match outcomes.next() {
-                    Some(outcome) => (name, conn.server_info.limits.reply(shape, outcome)),
+                    Some(outcome) => (name, state.server_info.limits.reply(shape, outcome)),
                     None => (name, Reply::Unserved(Unknown::ResultLost.into())),
                 },
                 Item::Script(name, _) => (name, Reply::Unserved(Unknown::ResultLost.into())),
                 Item::Session { spec, request, words, keys_len, .. } => {
-                    match run(spec, Args::new(&request, &words), *database, conn) {
+                    match run(spec, Args::new(&request, &words), *database, state) {
                         Ok(HandlerResponse::Now(reply, _)) | Err(reply) => (spec.name, reply),
                         Ok(HandlerResponse::Submit(mut question, _)) => {
                             add_later_keys(&mut question, written_keys, keys_len);
@@ -226,7 +226,7 @@ impl ExecReply {
                 }
             };
             if let Some(code) = reply.error_code() {
-                conn.calls.fail_queued(name, code);
+                state.calls.fail_queued(name, code);
             }
             replies.push(reply);
         }
@@ -239,18 +239,18 @@ fn run(
     spec: &'static CommandSpec,
     args: Args<'_>,
     database: Option<Database>,
-    conn: &mut ConnState,
+    state: &mut ConnState,
 ) -> Result<HandlerResponse, Reply> {
     // Only the last SELECT counts, and `settle_database` has dealt with that.
     if database.is_some() && spec.name == "select" {
         return Ok(HandlerResponse::plain(Reply::OK));
     }
     // An earlier command of the transaction may have changed the user or its rights.
-    if conn.is_limited {
-        let later = std::mem::replace(&mut conn.queued_database, database);
-        let checked = check_rights(conn, spec, args);
-        conn.queued_database = later;
-        checked.map_err(|refused| refused.reply(conn, true))?;
+    if state.is_limited {
+        let later = std::mem::replace(&mut state.queued_database, database);
+        let checked = check_rights(state, spec, args);
+        state.queued_database = later;
+        checked.map_err(|refused| refused.reply(state, true))?;
     }
-    spec.run(args, conn, TABLE)
+    spec.run(args, state, TABLE)
 }

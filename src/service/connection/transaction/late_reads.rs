@@ -161,7 +161,7 @@ impl LateReads {
     }
 
     /// Notes a script that may write, after `item` other commands.
-    pub fn note_script(&mut self, item: usize, conn: &ConnState) {
+    pub fn note_script(&mut self, item: usize, state: &ConnState) {
         self.has_opaque_write = true;
         self.last_script = Some(item);
         // No prefix bounds the keys that concern these two reads.
@@ -169,7 +169,7 @@ impl LateReads {
             self.refusal = Some(refusal(name));
         }
         // The job may go to another group, which must know the step.
-        if conn.node.has_groups && !conn.node.level.rules().protects_documents {
+        if state.node.has_groups && !state.node.level.rules().protects_documents {
             self.refuse_any_query();
         }
     }
@@ -197,7 +197,7 @@ impl LateReads {
     }
 
     /// The next check that EXEC needs. An error is the reason for which it is refused.
-    pub fn next_check(&mut self, conn: &ConnState) -> Result<Option<NodeRequest>, Reply> {
+    pub fn next_check(&mut self, state: &ConnState) -> Result<Option<NodeRequest>, Reply> {
         if let Some(refusal) = self.refusal.take() {
             return Err(refusal);
         }
@@ -219,7 +219,7 @@ impl LateReads {
             }
             self.checked = (name, item);
             let words = vec![name.into(), index, earlier, later, keys];
-            let user = conn.profile.user.clone();
+            let user = state.profile.user.clone();
             let call = SearchCall { user, ..SearchCall::of_node(POSITION_ROW, words) };
             return Ok(Some(NodeRequest::Search(Arc::new(call))));
         }

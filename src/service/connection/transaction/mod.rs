@@ -82,8 +82,8 @@ struct Queue {
 }
 
 /// The database in which the open transaction ends, if the connection may be in another one.
-fn selected(conn: &ConnState) -> Option<Database> {
-    conn.queued_database.filter(|it| *it != conn.profile.database || !conn.selecting.is_empty())
+fn selected(state: &ConnState) -> Option<Database> {
+    state.queued_database.filter(|it| *it != state.profile.database || !state.selecting.is_empty())
 }
 
 impl Transaction {
@@ -98,9 +98,9 @@ impl Transaction {
     }
 
     /// True if EXEC must wait for all earlier replies, and all later requests for its reply.
-    pub fn is_barrier(&self, conn: &ConnState) -> bool {
+    pub fn is_barrier(&self, state: &ConnState) -> bool {
         // MONITOR shows each later command with its database.
-        conn.node.is_monitored && selected(conn).is_some()
+        state.node.is_monitored && selected(state).is_some()
             || self.queue.as_ref().is_some_and(|queue| queue.is_barrier)
     }
 
@@ -165,18 +165,18 @@ impl Transaction {
 
     /// Handles a step that needs only the queue. An error is the reply. WATCH outside of a
     /// transaction and EXEC also need the store.
-    pub fn take(&mut self, step: TransactionStep, conn: &mut ConnState) -> Result<Reply, Reply> {
+    pub fn take(&mut self, step: TransactionStep, state: &mut ConnState) -> Result<Reply, Reply> {
         match (step, &mut self.queue) {
             (TransactionStep::Multi, None) => {
                 self.queue = Some(Queue {
-                    user: Arc::clone(conn.profile.user.rights()),
+                    user: Arc::clone(state.profile.user.rights()),
                     ..Queue::default()
                 });
             }
             (TransactionStep::Multi, Some(_)) => {
                 return Err(Reply::error("ERR MULTI calls can not be nested"));
             }
-            (TransactionStep::Discard, Some(_)) => self.discard(conn),
+            (TransactionStep::Discard, Some(_)) => self.discard(state),
             (TransactionStep::Discard, None) => {
                 return Err(Reply::error("ERR DISCARD without MULTI"));
             }
@@ -193,10 +193,10 @@ impl Transaction {
     }
 
     /// Drops the queue and the watched keys.
-    pub fn discard(&mut self, conn: &mut ConnState) {
+    pub fn discard(&mut self, state: &mut ConnState) {
         self.queue = None;
-        conn.queued_database = None;
-        conn.caching.forget_keys();
+        state.queued_database = None;
+        state.caching.forget_keys();
         self.watched.clear();
     }
 
@@ -211,20 +211,20 @@ impl Transaction {
         args: Args<'a>,
         names: &'a mut Vec<u8>,
         may_be_logged: bool,
-        conn: &ConnState,
+        state: &ConnState,
     ) -> Result<ParsedCommand<'a>, Reply> {
-        let limits = &conn.server_info.limits;
+        let limits = &state.server_info.limits;
         if self.watched.bytes() + Watched::bytes_of(args.rest(1)) > limits.request_bytes_max / 2 {
             return Err(Reply::error("ERR too many watched keys"));
         }
         let keys: Vec<&[u8]> = args.rest(1).collect();
-        let is_named = conn.overlaps_runs() && may_be_logged && keys.len() <= NAMED_KEYS_MAX;
-        let id = is_named.then_some(WatchId { client: conn.id, number: conn.profile.commands });
+        let is_named = state.overlaps_runs() && may_be_logged && keys.len() <= NAMED_KEYS_MAX;
+        let id = is_named.then_some(WatchId { client: state.id, number: state.profile.commands });
         let mut command = Command::Watch(Watch { keys, id });
         let context = RequestContext {
-            database: conn.profile.database,
+            database: state.profile.database,
             limits,
-            log: conn.node.level,
+            log: state.node.level,
             may_wait: true,
         };
         qualify_keys(&mut command, spec, args, context, names)?;
@@ -320,12 +320,12 @@ impl Transaction {
         &mut self,
         name: &'static str,
         parsed: Result<ParsedCommand<'_>, Reply>,
-        conn: &ConnState,
+        state: &ConnState,
     ) -> Result<Reply, Reply> {
         let Some(queue) = &mut self.queue else { return Ok(Reply::OK) };
-        queue.check_len(&conn.server_info.limits)?;
+        queue.check_len(&state.server_info.limits)?;
         let item = match parsed {
-            Ok(parsed) if conn.may_log(&parsed.command) => {
+            Ok(parsed) if state.may_log(&parsed.command) => {
                 parsed.command.encode(&mut queue.commands);
                 Item::Store(name, parsed.shape)
             }
@@ -347,13 +347,13 @@ impl Transaction {
         name: &'static str,
         len: usize,
         step: Result<JobStep, Reply>,
-        conn: &ConnState,
+        state: &ConnState,
     ) -> Result<Reply, Reply> {
         if let Some(queue) = &mut self.queue {
-            queue.check_len(&conn.server_info.limits)?;
+            queue.check_len(&state.server_info.limits)?;
             queue.words_len += len;
             if matches!(&step, Ok(JobStep::Run(call)) if !call.is_read_only) {
-                queue.late_reads.note_script(queue.items.len(), conn);
+                queue.late_reads.note_script(queue.items.len(), state);
             }
             queue.push(match step {
                 Ok(step) => Item::Script(name, Some(step)),
@@ -368,18 +368,19 @@ impl Transaction {
         &mut self,
         spec: &'static CommandSpec,
         args: Args<'_>,
-        conn: &mut ConnState,
+        state: &mut ConnState,
     ) -> Result<Reply, Reply> {
-        let limits = &conn.server_info.limits;
+        let limits = &state.server_info.limits;
         if let Some(queue) = &mut self.queue {
             queue.check_len(limits)?;
             if spec.name == "select" {
                 let selected = database_named(args.at(1), limits).ok();
-                conn.queued_database = selected.or(conn.queued_database);
+                state.queued_database = selected.or(state.queued_database);
                 // Rights may depend on the database, and a wrong number takes the database away.
-                queue.is_barrier |= selected.is_none() || conn.is_limited || conn.has_lost_database;
+                queue.is_barrier |=
+                    selected.is_none() || state.is_limited || state.has_lost_database;
             } else if !spec.publishes() {
-                queue.is_barrier |= !spec.may_be_deferred(args, conn);
+                queue.is_barrier |= !spec.may_be_deferred(args, state);
             }
             queue.late_reads.note_session(queue.items.len(), spec, args);
             let (request, words) = args.to_owned();
@@ -391,45 +392,46 @@ impl Transaction {
     }
 
     /// The error with which EXEC fails without the store. The transaction is over then.
-    pub fn abort(&mut self, conn: &mut ConnState) -> Option<Reply> {
+    pub fn abort(&mut self, state: &mut ConnState) -> Option<Reply> {
         let Some(queue) = &self.queue else { return Some(Reply::error("ERR EXEC without MULTI")) };
         // The commands were checked when they were queued.
         let error = if queue.is_spoiled {
             "EXECABORT Transaction discarded because of previous errors."
-        } else if queue.user != *conn.profile.user.rights() || self.watches_forbidden_key(conn) {
+        } else if queue.user != *state.profile.user.rights() || self.watches_forbidden_key(state) {
             "EXECABORT Transaction discarded because the rights of the user have changed."
         } else {
             return None;
         };
-        self.discard(conn);
+        self.discard(state);
         Some(Reply::error(error))
     }
 
     /// Ends the transaction, whose command or steps have joined a run.
-    pub fn close(&mut self, conn: &mut ConnState) -> ExecReply {
-        let database = (!self.is_barrier(conn)).then_some(conn.profile.database);
+    pub fn close(&mut self, state: &mut ConnState) -> ExecReply {
+        let database = (!self.is_barrier(state)).then_some(state.profile.database);
         let queue = self.queue.take().expect("EXEC follows MULTI");
         let written_keys = queue.late_reads.into_keys();
         let mut reply = ExecReply::new(queue.items, queue.words_len, written_keys, database);
         reply.epoch = self.epoch();
-        reply.selects = database.and(selected(conn));
+        reply.selects = database.and(selected(state));
         if reply.selects.is_some() {
-            let start = if conn.selecting.is_empty() { reply.epoch } else { conn.selecting.start };
-            conn.selecting = start..reply.epoch + 1;
+            let start =
+                if state.selecting.is_empty() { reply.epoch } else { state.selecting.start };
+            state.selecting = start..reply.epoch + 1;
         }
-        self.discard(conn);
+        self.discard(state);
         reply
     }
 
     /// True if the user has lost a watched key. The reply to EXEC would tell of its changes.
-    fn watches_forbidden_key(&self, conn: &ConnState) -> bool {
+    fn watches_forbidden_key(&self, state: &ConnState) -> bool {
         let is_allowed = |stored: &[u8]| {
             let (database, key) = Database::split(stored);
-            let mut selectors = conn.profile.user.rights().grants.iter();
+            let mut selectors = state.profile.user.rights().grants.iter();
             selectors
                 .any(|it| it.allow_database(database) && it.allow_key(key, KeyAccess::default()))
         };
-        conn.is_limited
+        state.is_limited
             && !self.watched.iter().all(|(stored, state)| state == CHANGED || is_allowed(stored))
     }
 

@@ -46,7 +46,7 @@ pub(super) enum Hold {
 impl Hold {
     #[inline]
     fn of(
-        connection: &Connection,
+        conn: &Connection,
         view: &impl NodeView,
         paused_until: Option<Now>,
         is_too_early: impl Fn() -> bool,
@@ -54,7 +54,7 @@ impl Hold {
         let (until, refusal) = match paused_until {
             Some(until) => (until, view.is_stopping().then_some(Rejected::Stopping)),
             None if must_await_progress(view, is_too_early) => {
-                let until = connection.launched + LOADING_WAIT_MAX;
+                let until = conn.launched + LOADING_WAIT_MAX;
                 (until, (view.now() >= until).then_some(Rejected::Loading))
             }
             None => return None,
@@ -63,47 +63,47 @@ impl Hold {
     }
 
     #[cold]
-    pub fn apply_to_run(self, connection: &mut Connection, view: &impl NodeView) -> Option<Next> {
+    pub fn apply_to_run(self, conn: &mut Connection, view: &impl NodeView) -> Option<Next> {
         let why = match self {
-            Hold::Until(until) => return connection.sleep_until(until),
+            Hold::Until(until) => return conn.sleep_until(until),
             Hold::Refused(rejected) => rejected.into(),
         };
         view.end_wait();
-        match connection.run().kind() {
+        match conn.run().kind() {
             RunKind::Write | RunKind::Script => {
-                connection.end_tracked_writes(view);
-                connection.finish_write(Err(why), None);
+                conn.end_tracked_writes(view);
+                conn.finish_write(Err(why), None);
             }
-            RunKind::Stamp => connection.finish_stamp(Err(why), None),
-            RunKind::Read | RunKind::LocalRead => connection.finish_write(Err(why), None),
+            RunKind::Stamp => conn.finish_stamp(Err(why), None),
+            RunKind::Read | RunKind::LocalRead => conn.finish_write(Err(why), None),
         }
-        connection.note_time(view);
+        conn.note_time(view);
         Some(Next::Flush)
     }
 
     #[cold]
     pub fn apply_to_request(
         self,
-        connection: &mut Connection,
+        conn: &mut Connection,
         view: &impl NodeView,
         request: NodeRequest,
     ) -> Option<Next> {
         let rejected = match self {
-            Hold::Until(until) => return connection.hold_request(request, until),
+            Hold::Until(until) => return conn.hold_request(request, until),
             Hold::Refused(rejected) => rejected,
         };
         view.end_wait();
-        connection.reply(view, Reply::Unserved(rejected.into()));
+        conn.reply(view, Reply::Unserved(rejected.into()));
         Some(Next::Flush)
     }
 }
 
 /// The reason why the launched run may not begin yet.
 #[inline]
-pub(super) fn hold_of_run(connection: &Connection, view: &impl NodeView) -> Option<Hold> {
-    let (run, kind) = (connection.run(), connection.run().kind());
+pub(super) fn hold_of_run(conn: &Connection, view: &impl NodeView) -> Option<Hold> {
+    let (run, kind) = (conn.run(), conn.run().kind());
     let paused_until = view.paused_until(|| changes_data(view, run, kind));
-    Hold::of(connection, view, paused_until, || is_too_early_for_run(view, kind))
+    Hold::of(conn, view, paused_until, || is_too_early_for_run(view, kind))
 }
 
 /// True if an early run may not be sent yet as this kind of run.
@@ -114,7 +114,7 @@ pub(crate) fn holds_early_run(view: &impl NodeView, run: &Run, kind: RunKind) ->
 
 /// The reason why this request to the node may not begin yet.
 pub(super) fn hold_of_request(
-    connection: &Connection,
+    conn: &Connection,
     view: &impl NodeView,
     request: &NodeRequest,
 ) -> Option<Hold> {
@@ -127,7 +127,7 @@ pub(super) fn hold_of_request(
         NodeRequest::Search(call) => view.paused_until(|| call.row.is_write()),
         _ => view.paused_until(|| false),
     };
-    Hold::of(connection, view, paused_until, || is_too_early_for_request(view, request))
+    Hold::of(conn, view, paused_until, || is_too_early_for_request(view, request))
 }
 
 /// True if CLIENT PAUSE WRITE holds back the run.
@@ -135,9 +135,7 @@ fn changes_data(view: &impl NodeView, run: &Run, kind: RunKind) -> bool {
     match kind {
         RunKind::Write => Command::any_changes_data(run.unanswered()),
         RunKind::Stamp => true,
-        RunKind::Script => {
-            run.job_may_write(|call| view.store().is_some_and(|store| has_no_writes(store, call)))
-        }
+        RunKind::Script => run.job_may_write(|call| has_no_writes(view.store(), call)),
         RunKind::Read | RunKind::LocalRead => false,
     }
 }
@@ -181,7 +179,7 @@ fn is_too_early_for_request(view: &impl NodeView, request: &NodeRequest) -> bool
         }
         // A node that only waits for the first entries of a new cluster has nothing to load.
         NodeRequest::Level => view.awaited().is_some_and(|index| {
-            let missing = index.saturating_sub(view.store().map_or(0, Store::applied));
+            let missing = index.saturating_sub(view.store().applied());
             index < Index::MAX && !(1..=Founding::ENTRIES_MAX).contains(&missing)
         }),
         // A new group waits for its first layout. That brings the cluster's users, which
@@ -193,101 +191,97 @@ fn is_too_early_for_request(view: &impl NodeView, request: &NodeRequest) -> bool
 
 /// Lets a command wait until the node knows the feature level, as long as SET would wait for a
 /// leader. [`LOADING_WAIT_MAX`] would not do: a new cluster needs an election first.
-pub(crate) fn await_level(connection: &mut Connection, view: &impl NodeView) -> Option<Next> {
-    let deadline = connection.launched + connection.request_timeout;
+pub(crate) fn await_level(conn: &mut Connection, view: &impl NodeView) -> Option<Next> {
+    let deadline = conn.launched + conn.request_timeout;
     let is_over = waiting_time(view) >= deadline;
     if is_over || !must_await_progress(view, || is_level_awaited(view)) {
-        return answer_level(connection, !is_over || !is_level_awaited(view));
+        return answer_level(conn, !is_over || !is_level_awaited(view));
     }
     // The node knows no leader. The replica holds a read while one may come, and refuses it
     // at once otherwise. One read is enough: further ones could be granted in a busy loop.
-    if (view.awaited() == Some(Index::MAX) || view.leader().is_none()) && !connection.has_read_index
-    {
+    if (view.awaited() == Some(Index::MAX) || view.leader().is_none()) && !conn.has_read_index {
         return Some(Next::Ask(Request::Read));
     }
-    connection.hold_request(NodeRequest::Level, deadline)
+    conn.hold_request(NodeRequest::Level, deadline)
 }
 
 /// Takes the answer to the read of a command that waits for the feature level.
 pub(crate) fn take_level(
-    connection: &mut Connection,
+    conn: &mut Connection,
     view: &impl NodeView,
     answer: &ClientAnswer<'_>,
 ) -> Option<Next> {
     // After a ReadIndex the node has the latest level. Only a new cluster has yet to raise it.
     let has_read_index = matches!(answer, ClientAnswer::MayRead);
     if has_read_index && view.awaits_level() {
-        connection.has_read_index = true;
-        return connection.begin_wait(Wait::NodeRequest(Box::new(NodeRequest::Level)));
+        conn.has_read_index = true;
+        return conn.begin_wait(Wait::NodeRequest(Box::new(NodeRequest::Level)));
     }
-    answer_level(connection, has_read_index)
+    answer_level(conn, has_read_index)
 }
 
-fn answer_level(connection: &mut Connection, is_known: bool) -> Option<Next> {
+fn answer_level(conn: &mut Connection, is_known: bool) -> Option<Next> {
     let refusal = Reply::Unserved(Rejected::Loading.into());
-    connection.finish_ask(if is_known { Reply::OK } else { refusal });
+    conn.finish_ask(if is_known { Reply::OK } else { refusal });
     None
 }
 
 /// Lets a long request wait for working memory before its bytes are read.
 #[cold]
-pub(crate) fn await_memory(connection: &mut Connection, view: &impl NodeView) -> Option<Next> {
-    if connection.long.decoding_wait().is_some() {
-        return await_decoding(connection, view);
+pub(crate) fn await_memory(conn: &mut Connection, view: &impl NodeView) -> Option<Next> {
+    if conn.long.decoding_wait().is_some() {
+        return await_decoding(conn, view);
     }
-    let is_reserved = connection.reserve_request(&view.waker());
-    let must_wait = !is_reserved || is_log_behind(connection, view);
-    let deadline = connection.launched + connection.request_timeout;
+    let is_reserved = conn.reserve_request(&view.waker());
+    let must_wait = !is_reserved || is_log_behind(conn, view);
+    let deadline = conn.launched + conn.request_timeout;
     if must_wait && waiting_time(view) < deadline {
         let until = if is_reserved { view.now() + LOG_LOOK_INTERVAL } else { deadline };
-        return connection.sleep_until(until);
+        return conn.sleep_until(until);
     }
     view.end_wait();
     if !is_reserved {
-        connection.give_up_request();
+        conn.give_up_request();
     }
-    connection.begin_wait(Wait::Idle)
+    conn.begin_wait(Wait::Idle)
 }
 
 /// Lets a RESTORE wait in the pool's queue until its next attempt to decode its payload.
-fn await_decoding(connection: &mut Connection, view: &impl NodeView) -> Option<Next> {
-    let memory = Arc::clone(&connection.limits().working_memory);
-    let wait = connection.long.decoding_wait().expect("the caller has found it");
-    let until = *wait.until.get_or_insert(view.now() + connection.request_timeout);
+fn await_decoding(conn: &mut Connection, view: &impl NodeView) -> Option<Next> {
+    let memory = Arc::clone(&conn.limits().working_memory);
+    let wait = conn.long.decoding_wait().expect("the caller has found it");
+    let until = *wait.until.get_or_insert(view.now() + conn.request_timeout);
     wait.is_overdue = waiting_time(view) >= until;
     if let Some(shortage) = wait.shortage.filter(|_| !wait.is_overdue) {
-        if !connection.memory_place.is_waiting() {
-            memory.wait(shortage, &mut connection.memory_place, &view.waker());
+        if !conn.memory_place.is_waiting() {
+            memory.wait(shortage, &mut conn.memory_place, &view.waker());
         }
-        if !connection.memory_place.has_turn() {
-            return connection.sleep_until(until);
+        if !conn.memory_place.has_turn() {
+            return conn.sleep_until(until);
         }
     }
     wait.shortage = None;
-    connection.memory_place.leave();
+    conn.memory_place.leave();
     view.end_wait();
-    connection.become_idle();
+    conn.become_idle();
     Some(Next::Yield)
 }
 
 /// True if a snapshot or the drain is about to free much memory. A write outlives its answer,
 /// so long writes that outrun these would fill `--maxmemory`, and short writes would get OOM.
-fn is_log_behind(connection: &Connection, view: &impl NodeView) -> bool {
+fn is_log_behind(conn: &Connection, view: &impl NodeView) -> bool {
     let status = view.status();
-    let budget = connection.limits().working_memory.max();
+    let budget = conn.limits().working_memory.max();
     status.is_freeing_log(budget)
         || status.live_leader.is_some() && status.backlog.1 > budget / BACKLOG_PARTS
 }
 
 /// Delays a client after a wrong password.
 #[cold]
-pub(super) fn delay_wrong_password(
-    connection: &mut Connection,
-    view: &impl NodeView,
-) -> Option<Next> {
+pub(super) fn delay_wrong_password(conn: &mut Connection, view: &impl NodeView) -> Option<Next> {
     view.note_wrong_password();
-    connection.become_idle();
-    Some(Next::Delay(wrong_password_delay(connection.state.wrong_passwords)))
+    conn.become_idle();
+    Some(Next::Delay(wrong_password_delay(conn.state.wrong_passwords)))
 }
 
 /// The delay after this many wrong passwords in a row.

@@ -37,19 +37,16 @@ impl ColdWindow {
     }
 
     /// Continues until the session has the window.
-    pub fn poll(&mut self, connection: &mut Connection, view: &impl NodeView) -> Option<Next> {
+    pub fn poll(&mut self, conn: &mut Connection, view: &impl NodeView) -> Option<Next> {
         let now = view.now();
         if now < self.retry_at {
-            return connection.sleep_until(self.retry_at);
+            return conn.sleep_until(self.retry_at);
         }
         if let Some(mut reply) = self.reply.take() {
-            let Some(store) = view.store() else {
-                reply.end_repair_wait();
-                return self.take(connection, now, reply.write_window().then_some(reply));
-            };
-            let (bytes, timeout) = (reply.load_bytes(), connection.request_timeout);
-            let place = &mut connection.memory_place;
-            let reserved = match connection.cold_replies.memory.poll(
+            let store = view.store();
+            let (bytes, timeout) = (reply.load_bytes(), conn.request_timeout);
+            let place = &mut conn.memory_place;
+            let reserved = match conn.cold_replies.memory.poll(
                 store,
                 bytes,
                 now,
@@ -60,10 +57,10 @@ impl ColdWindow {
                 LoadAdmission::Granted(reserved) => reserved,
                 LoadAdmission::Waiting(until) => {
                     self.reply = Some(reply);
-                    return connection.sleep_until(until);
+                    return conn.sleep_until(until);
                 }
                 LoadAdmission::Overdue => {
-                    return self.take(connection, now, reply.give_up().then_some(reply));
+                    return self.take(conn, now, reply.give_up().then_some(reply));
                 }
             };
             let is_long = reply.is_long();
@@ -75,29 +72,29 @@ impl ColdWindow {
             view.submit_read(job);
         }
         match self.writing.as_ref().and_then(|(pending, _)| pending.take()) {
-            Some(reply) => self.take(connection, view.now(), reply),
-            None => connection.sleep_until_woken(view),
+            Some(reply) => self.take(conn, view.now(), reply),
+            None => conn.sleep_until_woken(view),
         }
     }
 
     fn take(
         &mut self,
-        connection: &mut Connection,
+        conn: &mut Connection,
         now: Now,
         reply: Option<Box<ColdReply>>,
     ) -> Option<Next> {
         // No error can stand in the middle of a value.
-        let Some(mut reply) = reply else { return connection.disconnect() };
+        let Some(mut reply) = reply else { return conn.disconnect() };
         if !reply.awaits_repair() {
-            connection.finish_cold_window(reply);
+            conn.finish_cold_window(reply);
             if let Some(since) = self.long_since {
-                connection.add_time(now.since(since));
+                conn.add_time(now.since(since));
             }
             return None;
         }
         // Damaged values that follow each other share one wait: a reply may have thousands.
-        let ColdReplyWaits { met_damage_at, repair, .. } = &mut connection.cold_replies;
-        if now.since(std::mem::replace(met_damage_at, now)) > connection.request_timeout {
+        let ColdReplyWaits { met_damage_at, repair, .. } = &mut conn.cold_replies;
+        if now.since(std::mem::replace(met_damage_at, now)) > conn.request_timeout {
             *repair = RepairWait::default();
         }
         if repair.goes_on(now) {

@@ -47,55 +47,51 @@ pub(crate) enum AwaitedEvent {
 
 impl AwaitedEvent {
     /// Ends the command if the event has come.
-    pub fn poll(&mut self, connection: &mut Connection, view: &impl NodeView) -> Option<Next> {
+    pub fn poll(&mut self, conn: &mut Connection, view: &impl NodeView) -> Option<Next> {
         match self {
             AwaitedEvent::Replicas(wait) => {
                 view.wake_at(&Signal::Replicas(*wait));
                 let Some(holding) = wait.result(waiting_time(view), &view.status()) else {
-                    return connection.sleep_until(wait.deadline);
+                    return conn.sleep_until(wait.deadline);
                 };
-                connection.end_wait(view, Reply::Integer(holding));
+                conn.end_wait(view, Reply::Integer(holding));
                 None
             }
-            AwaitedEvent::Syncs(sync) => await_syncs(connection, view, sync),
+            AwaitedEvent::Syncs(sync) => await_syncs(conn, view, sync),
             AwaitedEvent::KeySizes(info) => match info.take() {
-                Some(reply) => connection.reply(view, reply),
-                None => connection.sleep_until_woken(view),
+                Some(reply) => conn.reply(view, reply),
+                None => conn.sleep_until_woken(view),
             },
-            AwaitedEvent::Change(following) => follow(connection, view, following),
+            AwaitedEvent::Change(following) => follow(conn, view, following),
             AwaitedEvent::Members(change, deadline) => {
-                change_members(connection, view, change, *deadline)
+                change_members(conn, view, change, *deadline)
             }
             AwaitedEvent::Save(number, waits) => {
-                match view.answer(connection.profile(), &NodeRequest::SaveResult(*number, *waits)) {
-                    Reply::Null => connection.sleep_until(view.now() + SAVE_PAUSE),
-                    reply => connection.reply(view, reply),
+                match view.answer(conn.profile(), &NodeRequest::SaveResult(*number, *waits)) {
+                    Reply::Null => conn.sleep_until(view.now() + SAVE_PAUSE),
+                    reply => conn.reply(view, reply),
                 }
             }
             AwaitedEvent::Migration(migration) => match view.migrate(migration) {
-                Some(reply) => connection.reply(view, reply),
-                None => connection.sleep_until_woken(view),
+                Some(reply) => conn.reply(view, reply),
+                None => conn.sleep_until_woken(view),
             },
         }
     }
 }
 
-fn await_syncs(
-    connection: &mut Connection,
-    view: &impl NodeView,
-    sync: &mut SyncWait,
-) -> Option<Next> {
+fn await_syncs(conn: &mut Connection, view: &impl NodeView, sync: &mut SyncWait) -> Option<Next> {
     let before = sync.synced(&view.status());
     let (is_here, holders) = before;
     let has_holders = holders >= sync.wait.replicas;
     if has_holders && (is_here || !sync.is_local) || waiting_time(view) >= sync.wait.deadline {
         let counts = [i64::from(is_here), holders as i64];
-        connection.end_wait(view, Reply::Array(counts.map(Reply::Integer).into()));
+        conn.end_wait(view, Reply::Array(counts.map(Reply::Integer).into()));
         return None;
     }
     if sync.undrained.is_some() {
         view.wake_at(&Signal::Change);
-        return connection.sleep_until(sync.wait.deadline.min(view.now() + BACKLOG_PAUSE));
+        return conn.sleep_until(sync.wait.deadline.min(view.now() + BACKLOG_PAUSE));
     }
     // If enough replicas have synced, only this node's own sync is missing.
     let replicas = if has_holders { 0 } else { sync.wait.replicas };
@@ -104,7 +100,7 @@ fn await_syncs(
     if sync.synced(&view.status()) != before {
         return None;
     }
-    connection.sleep_until(sync.wait.deadline)
+    conn.sleep_until(sync.wait.deadline)
 }
 
 /// Lets a reader thread add the section `Keysizes` to the other sections of INFO.
@@ -123,7 +119,7 @@ pub(crate) fn add_key_sizes(view: &impl NodeView, mut info: Reply) -> AwaitedEve
 }
 
 fn follow(
-    connection: &mut Connection,
+    conn: &mut Connection,
     view: &impl NodeView,
     following: &mut ChangesCursor,
 ) -> Option<Next> {
@@ -132,20 +128,20 @@ fn follow(
     let page = view.changes(since, following.count);
     // Check the rights after the page is read: so no page holds changes from after their loss.
     let reply = match page {
-        _ if connection.state.has_other_rights() => Reply::error(OTHER_RIGHTS),
+        _ if conn.state.has_other_rights() => Reply::error(OTHER_RIGHTS),
         None => Reply::error(NO_FEED),
         Some(page) => match following.take(waiting_time(view), page) {
             ChangesProgress::Done(reply) => reply,
             ChangesProgress::More => return Some(Next::Yield),
-            ChangesProgress::Nothing => return connection.sleep_until(following.deadline),
+            ChangesProgress::Nothing => return conn.sleep_until(following.deadline),
         },
     };
-    connection.end_wait(view, reply);
-    connection.done(view)
+    conn.end_wait(view, reply);
+    conn.done(view)
 }
 
 fn change_members(
-    connection: &mut Connection,
+    conn: &mut Connection,
     view: &impl NodeView,
     change: &MemberChange,
     deadline: Now,
@@ -160,29 +156,29 @@ fn change_members(
         None => {
             // On an idle cluster a refusal may end without an event on this node, as when the
             // leader gives up a transfer of its leadership.
-            let retry_at = deadline.min(view.now() + connection.request_timeout / MEMBER_RETRIES);
-            return connection.sleep_until(retry_at);
+            let retry_at = deadline.min(view.now() + conn.request_timeout / MEMBER_RETRIES);
+            return conn.sleep_until(retry_at);
         }
     };
-    connection.end_wait(view, reply);
-    connection.done(view)
+    conn.end_wait(view, reply);
+    conn.done(view)
 }
 
 /// Answers a question of SENTINEL, or holds it during an election.
 pub(crate) fn await_master(
-    connection: &mut Connection,
+    conn: &mut Connection,
     view: &impl NodeView,
     asked: NodeRequest,
 ) -> Option<Next> {
-    let deadline = connection.launched + ELECTION_WAIT_MAX;
+    let deadline = conn.launched + ELECTION_WAIT_MAX;
     let is_electing = || {
         let status = view.status();
         status.quorum && status.live_leader.is_none()
     };
     if waiting_time(view) < deadline && must_await_progress(view, is_electing) {
-        return connection.hold_request(asked, deadline);
+        return conn.hold_request(asked, deadline);
     }
-    let reply = view.answer(connection.profile(), &asked);
-    connection.end_wait(view, reply);
-    connection.done(view)
+    let reply = view.answer(conn.profile(), &asked);
+    conn.end_wait(view, reply);
+    conn.done(view)
 }

@@ -36,39 +36,39 @@ impl Exchange {
     /// Ends the work with the answer.
     pub fn take(
         &self,
-        connection: &mut Connection,
+        conn: &mut Connection,
         view: &impl NodeView,
         answer: ClientAnswer<'_>,
     ) -> Option<Next> {
         let reply = match (self, answer) {
             (Exchange::Window, ClientAnswer::Reply(reply)) => {
                 let window = if let Reply::Bulk(it) = &*reply { Some(&it[..]) } else { None };
-                connection.finish_window(window);
+                conn.finish_window(window);
                 return None;
             }
             // The client would take an error for a part of the reply.
-            (Exchange::Window, _) => return connection.disconnect(),
+            (Exchange::Window, _) => return conn.disconnect(),
             // The file was only announced. Or this node's users have lagged, perhaps behind the
             // client's own ACL DELUSER.
             (Exchange::SaveUsers, ClientAnswer::Outcomes(all, _)) if all == [Outcome::Nil] => {
-                if view.now() < connection.launched + connection.request_timeout {
+                if view.now() < conn.launched + conn.request_timeout {
                     let again = NodeRequest::AclFile { saves: true };
-                    return connection.hold_request(again, view.now() + SAVE_PAUSE);
+                    return conn.hold_request(again, view.now() + SAVE_PAUSE);
                 }
                 Reply::error("TRYAGAIN the ACL file lacks the latest changes of users")
             }
             (Exchange::Administer | Exchange::SaveUsers, answer) => reply_of(answer),
             (Exchange::ChangePolicy(others), answer) => {
-                end_policy_change(connection, view, others, reply_of(answer))
+                end_policy_change(conn, view, others, reply_of(answer))
             }
             // After the pages are read: so none holds changes from after a loss of rights.
-            (Exchange::FollowCluster, _) if connection.state.has_other_rights() => {
+            (Exchange::FollowCluster, _) if conn.state.has_other_rights() => {
                 Reply::error(OTHER_RIGHTS)
             }
             (_, ClientAnswer::Reply(reply)) => *reply,
             _ => Reply::Unserved(Rejected::Stopping.into()),
         };
-        connection.reply(view, reply)
+        conn.reply(view, reply)
     }
 }
 
@@ -101,26 +101,26 @@ pub(crate) fn reply_of(answer: ClientAnswer<'_>) -> Reply {
 }
 
 /// Changes settings of this node.
-pub(crate) fn configure(connection: &Connection, view: &impl NodeView, changes: &Changes) -> Reply {
+pub(crate) fn configure(conn: &Connection, view: &impl NodeView, changes: &Changes) -> Reply {
     if changes.is_empty() {
         return Reply::OK;
     }
-    view.answer(connection.profile(), &NodeRequest::Configure(changes.clone()))
+    view.answer(conn.profile(), &NodeRequest::Configure(changes.clone()))
 }
 
 /// Ends a CONFIG SET whose policy has got this `reply` from the log.
 fn end_policy_change(
-    connection: &Connection,
+    conn: &Connection,
     view: &impl NodeView,
     others: &ChangesAroundPolicy,
     mut reply: Reply,
 ) -> Reply {
     if reply == Reply::OK {
-        reply = configure(connection, view, &others.after);
+        reply = configure(conn, view, &others.after);
     }
     // A policy with an unknown outcome may still arrive, and needs the higher bound then.
     if !matches!(reply, Reply::Unserved(Unserved::Unknown(_))) && reply != Reply::OK {
-        configure(connection, view, &others.undo);
+        configure(conn, view, &others.undo);
     }
     reply
 }

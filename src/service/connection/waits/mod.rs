@@ -114,23 +114,23 @@ impl Wait {
 
     /// Continues the wait.
     #[inline]
-    fn poll(&mut self, connection: &mut Connection, view: &impl NodeView) -> Option<Next> {
+    fn poll(&mut self, conn: &mut Connection, view: &impl NodeView) -> Option<Next> {
         match self {
-            Wait::Launched => self.begin_run(connection, view),
-            Wait::Read(read) => read.poll(connection, view),
-            Wait::Write(write) => write.poll(connection, view),
+            Wait::Launched => self.begin_run(conn, view),
+            Wait::Read(read) => read.poll(conn, view),
+            Wait::Write(write) => write.poll(conn, view),
             Wait::Stamp(stamp) => stamp.poll(),
-            Wait::Job(job) => job.poll(connection, view),
-            Wait::NodeRequest(_) => self.begin_node_request(connection, view),
-            Wait::Level => admission::await_level(connection, view),
-            Wait::Pop(pop) => pop.poll(connection, view),
-            Wait::Search(search) => search.poll(connection, view),
-            Wait::Rdb(transfer) => transfer.poll(connection, view),
-            Wait::Psync(replica) => replica.poll(connection, view),
-            Wait::Event(event) => event.poll(connection, view),
-            Wait::ColdWindow(window) => window.poll(connection, view),
-            Wait::Memory => admission::await_memory(connection, view),
-            Wait::WrongPassword => admission::delay_wrong_password(connection, view),
+            Wait::Job(job) => job.poll(conn, view),
+            Wait::NodeRequest(_) => self.begin_node_request(conn, view),
+            Wait::Level => admission::await_level(conn, view),
+            Wait::Pop(pop) => pop.poll(conn, view),
+            Wait::Search(search) => search.poll(conn, view),
+            Wait::Rdb(transfer) => transfer.poll(conn, view),
+            Wait::Psync(replica) => replica.poll(conn, view),
+            Wait::Event(event) => event.poll(conn, view),
+            Wait::ColdWindow(window) => window.poll(conn, view),
+            Wait::Memory => admission::await_memory(conn, view),
+            Wait::WrongPassword => admission::delay_wrong_password(conn, view),
             Wait::Closing => Some(Next::Close),
             Wait::Idle | Wait::Stepping | Wait::Exchange(_) => {
                 unreachable!("this wait has nothing to continue")
@@ -142,41 +142,41 @@ impl Wait {
     #[inline]
     fn take(
         &mut self,
-        connection: &mut Connection,
+        conn: &mut Connection,
         view: &impl NodeView,
         answer: ClientAnswer<'_>,
     ) -> Option<Next> {
         match self {
-            Wait::Read(read) => read.take(connection, view, answer),
-            Wait::Write(write) => write.take(connection, view, answer),
-            Wait::Stamp(stamp) => stamp.take(connection, view, &answer),
-            Wait::Job(job) => job.take(connection, view, answer),
-            Wait::Level => admission::take_level(connection, view, &answer),
-            Wait::Pop(pop) => pop.take(connection, view, answer),
-            Wait::Search(search) => search.take(connection, view, answer),
-            Wait::Rdb(_) => RdbTransfer::take(connection, view, &answer),
-            Wait::Psync(replica) => replica.take(connection, view, &answer),
-            Wait::Exchange(exchange) => exchange.take(connection, view, answer),
+            Wait::Read(read) => read.take(conn, view, answer),
+            Wait::Write(write) => write.take(conn, view, answer),
+            Wait::Stamp(stamp) => stamp.take(conn, view, &answer),
+            Wait::Job(job) => job.take(conn, view, answer),
+            Wait::Level => admission::take_level(conn, view, &answer),
+            Wait::Pop(pop) => pop.take(conn, view, answer),
+            Wait::Search(search) => search.take(conn, view, answer),
+            Wait::Rdb(_) => RdbTransfer::take(conn, view, &answer),
+            Wait::Psync(replica) => replica.take(conn, view, &answer),
+            Wait::Exchange(exchange) => exchange.take(conn, view, answer),
             _ => unreachable!("this wait has made no request"),
         }
     }
 
     /// Begins the wait of the launched run, unless the node holds it back.
     #[inline]
-    fn begin_run(&mut self, connection: &mut Connection, view: &impl NodeView) -> Option<Next> {
-        if let Some(hold) = admission::hold_of_run(connection, view) {
-            return hold.apply_to_run(connection, view);
+    fn begin_run(&mut self, conn: &mut Connection, view: &impl NodeView) -> Option<Next> {
+        if let Some(hold) = admission::hold_of_run(conn, view) {
+            return hold.apply_to_run(conn, view);
         }
-        let mut read = match connection.run().kind() {
+        let mut read = match conn.run().kind() {
             RunKind::Read => ReadWait::Strong,
             RunKind::LocalRead => ReadWait::Local,
             RunKind::Write => {
-                let (write, next) = WriteWait::begin(connection, view);
+                let (write, next) = WriteWait::begin(conn, view);
                 *self = Wait::Write(write);
                 return next;
             }
             RunKind::Stamp => {
-                *self = Wait::Stamp(StampWait::new(connection, view));
+                *self = Wait::Stamp(StampWait::new(conn, view));
                 return None;
             }
             RunKind::Script => {
@@ -184,7 +184,7 @@ impl Wait {
                 return None;
             }
         };
-        let next = read.poll(connection, view);
+        let next = read.poll(conn, view);
         *self = Wait::Read(read);
         next
     }

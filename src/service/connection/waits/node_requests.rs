@@ -20,7 +20,7 @@ use crate::feed::ChangesCursor;
 use crate::forwarding::forwarded::{
     ChangesQuery, ForwardedRequest, ListenRequest, RoutedCommand, SubscribersQuery,
 };
-use crate::node_view::{NodeView, layout_revision};
+use crate::node_view::{NodeView, has_groups};
 use crate::pubsub::notifications::keyspace_topics;
 use crate::shell::Request;
 use crate::wait::{self, SyncWait};
@@ -32,15 +32,15 @@ impl Wait {
     #[inline(never)]
     pub(super) fn begin_node_request(
         &mut self,
-        connection: &mut Connection,
+        conn: &mut Connection,
         view: &impl NodeView,
     ) -> Option<Next> {
         let Wait::NodeRequest(request) = mem::take(self) else {
             unreachable!("the caller has matched it");
         };
         let request = *request;
-        if let Some(hold) = admission::hold_of_request(connection, view, &request) {
-            return hold.apply_to_request(connection, view, request);
+        if let Some(hold) = admission::hold_of_request(conn, view, &request) {
+            return hold.apply_to_request(conn, view, request);
         }
         *self = match request {
             NodeRequest::Level => Wait::Level,
@@ -48,54 +48,54 @@ impl Wait {
                 let now = view.now();
                 let status = view.status();
                 let wait =
-                    wait::Wait::new(now, &status, replicas, timeout_ms, connection.request_timeout);
+                    wait::Wait::new(now, &status, replicas, timeout_ms, conn.request_timeout);
                 Wait::Event(AwaitedEvent::Replicas(wait))
             }
             NodeRequest::WaitAof { is_local, replicas, timeout_ms } => {
                 let now = view.now();
                 let status = view.status();
                 let wait =
-                    wait::Wait::new(now, &status, replicas, timeout_ms, connection.request_timeout);
+                    wait::Wait::new(now, &status, replicas, timeout_ms, conn.request_timeout);
                 let undrained =
-                    status.undrained.filter(|_| connection.has_stamped).map(|(_, newest)| newest);
+                    status.undrained.filter(|_| conn.has_stamped).map(|(_, newest)| newest);
                 Wait::Event(AwaitedEvent::Syncs(Box::new(SyncWait { wait, is_local, undrained })))
             }
             NodeRequest::Info { ref sections, .. }
-                if view.store().is_some() && sections.iter().any(|name| name == "keysizes") =>
+                if sections.iter().any(|name| name == "keysizes") =>
             {
-                Wait::Event(add_key_sizes(view, view.answer(connection.profile(), &request)))
+                Wait::Event(add_key_sizes(view, view.answer(conn.profile(), &request)))
             }
             NodeRequest::ChangeMembers(change) => {
-                Wait::Event(AwaitedEvent::Members(change, view.now() + connection.request_timeout))
+                Wait::Event(AwaitedEvent::Members(change, view.now() + conn.request_timeout))
             }
             NodeRequest::Migrate(migration) => Wait::Event(AwaitedEvent::Migration(migration)),
             NodeRequest::Search(call) => Wait::Search(Box::new(SearchWait::new(call))),
             NodeRequest::Pop { pop, timeout, is_strong } => {
                 Wait::Pop(Box::new(PopWait::new(pop, view.now(), timeout, is_strong)))
             }
-            NodeRequest::Changes { .. } => return self.begin_changes(connection, view, request),
+            NodeRequest::Changes { .. } => return self.begin_changes(conn, view, request),
             NodeRequest::Rdb(it) => return self.after_read(Wait::Rdb(RdbTransfer::new(it))),
             NodeRequest::Psync(it) => return self.after_read(Wait::Psync(PsyncWait::new(*it))),
-            NodeRequest::Save { waits, .. } => match view.answer(connection.profile(), &request) {
+            NodeRequest::Save { waits, .. } => match view.answer(conn.profile(), &request) {
                 Reply::Integer(number) => Wait::Event(AwaitedEvent::Save(number, waits)),
-                error => return connection.reply(view, error),
+                error => return conn.reply(view, error),
             },
             NodeRequest::ChangeUsers(commands) | NodeRequest::Follow(commands) => {
                 return self.exchange(Exchange::Administer, propose(commands));
             }
             NodeRequest::AclFile { saves } => {
                 let purpose = if saves { Exchange::SaveUsers } else { Exchange::Administer };
-                return match view.answer(connection.profile(), &request) {
+                return match view.answer(conn.profile(), &request) {
                     Reply::Bulk(it) => self.exchange(purpose, propose(it.to_vec().into())),
-                    error => connection.reply(view, error),
+                    error => conn.reply(view, error),
                 };
             }
             NodeRequest::ChangePolicy { command, others } => {
-                configure(connection, view, &others.before);
+                configure(conn, view, &others.before);
                 return self.exchange(Exchange::ChangePolicy(others), propose(command));
             }
-            NodeRequest::MoveSlots(_) if layout_revision(view) == 0 => {
-                return connection.reply(view, Reply::error(ONE_GROUP));
+            NodeRequest::MoveSlots(_) if !has_groups(view) => {
+                return conn.reply(view, Reply::error(ONE_GROUP));
             }
             NodeRequest::MoveSlots(step) => {
                 let forwarded = ForwardedRequest::Write(RoutedCommand::decode_all(&step));
@@ -103,9 +103,9 @@ impl Wait {
                 return self.exchange(Exchange::Administer, ask);
             }
             NodeRequest::Sentinel(asked) if asked.chooses_node() => {
-                return await_master(connection, view, request);
+                return await_master(conn, view, request);
             }
-            request => return self.answer(connection, view, request),
+            request => return self.answer(conn, view, request),
         };
         None
     }
@@ -113,46 +113,45 @@ impl Wait {
     /// Answers a request at once, unless it concerns the other groups too.
     fn answer(
         &mut self,
-        connection: &mut Connection,
+        conn: &mut Connection,
         view: &impl NodeView,
         request: NodeRequest,
     ) -> Option<Next> {
         if let NodeRequest::Listen(listening, reply) = request {
             // A client that has stopped listening would take a late message for a reply.
-            view.listen(&listening, &mut |push| _ = connection.push(push));
-            let has_groups = layout_revision(view) > 0;
-            if listening.begins && has_groups && keyspace_topics(&listening).is_some() {
+            view.listen(&listening, &mut |push| _ = conn.push(push));
+            if listening.begins && has_groups(view) && keyspace_topics(&listening).is_some() {
                 let forwarded = ListenRequest::Notifications(reply);
                 return self.exchange(Exchange::AskGroups, ask_groups(forwarded));
             }
-            connection.finish_ask(reply);
+            conn.finish_ask(reply);
             return None;
         }
-        if let Some(forwarded) = for_all_groups(connection, view, &request) {
+        if let Some(forwarded) = for_all_groups(conn, view, &request) {
             return self.exchange(Exchange::AskGroups, ask_groups(forwarded));
         }
-        let reply = view.answer(connection.profile(), &request);
+        let reply = view.answer(conn.profile(), &request);
         if let (NodeRequest::Track(tracking), true) = (request, reply == Reply::OK) {
-            connection.state.set_tracking(tracking);
+            conn.state.set_tracking(tracking);
         }
-        connection.finish_ask(reply);
+        conn.finish_ask(reply);
         if view.has_closed_itself() {
-            connection.state.close();
+            conn.state.close();
         }
-        connection.done(view)
+        conn.done(view)
     }
 
     fn begin_changes(
         &mut self,
-        connection: &mut Connection,
+        conn: &mut Connection,
         view: &impl NodeView,
         asked: NodeRequest,
     ) -> Option<Next> {
         // The call may block, so the client gets its earlier replies first.
         if matches!(asked, NodeRequest::Changes { cluster: Some(_), .. })
-            && connection.responder.new_output() > 0
+            && conn.responder.new_output() > 0
         {
-            return connection.hold_request(asked, view.now());
+            return conn.hold_request(asked, view.now());
         }
         let NodeRequest::Changes {
             database,
@@ -166,7 +165,7 @@ impl Wait {
         else {
             unreachable!("the caller has matched it");
         };
-        let deadline = view.now() + Duration::from_millis(block_ms).min(connection.request_timeout);
+        let deadline = view.now() + Duration::from_millis(block_ms).min(conn.request_timeout);
         if let Some(since) = cluster {
             let query = ChangesQuery { database, pattern, in_commands, count: count as u32 };
             let forwarded = ListenRequest::Changes { since, query, until: deadline };
@@ -194,19 +193,19 @@ impl Wait {
 /// The request that answers a request for all groups, if it is one of PUBSUB, or CONFIG SET of
 /// `notify-keyspace-events`. The latter is done here, and only its reply waits.
 fn for_all_groups(
-    connection: &Connection,
+    conn: &Connection,
     view: &impl NodeView,
     request: &NodeRequest,
 ) -> Option<ListenRequest> {
     // A slot-aware client asks each node itself.
-    if layout_revision(view) == 0 || connection.profile().is_slot_aware() {
+    if !has_groups(view) || conn.profile().is_slot_aware() {
         return None;
     }
     match request {
         NodeRequest::Configure(changes)
             if changes.iter().any(|(name, _)| *name == "notify-keyspace-events") =>
         {
-            Some(ListenRequest::Notifications(view.answer(connection.profile(), request)))
+            Some(ListenRequest::Notifications(view.answer(conn.profile(), request)))
         }
         request => SubscribersQuery::of(request).map(ListenRequest::Subscribers),
     }

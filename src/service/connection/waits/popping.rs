@@ -14,7 +14,7 @@ use nodesync_commands::Command;
 use nodesync_protocol::{BlockingPop, Reply, UnblockMode};
 use nodesync_raft::replica::timeouts::commit_timeout;
 use nodesync_store::slot::slot_number;
-use nodesync_store::{ReadPosition, RunningRead, ServedSizes, Store, read_work};
+use nodesync_store::{ReadPosition, RunningRead, ServedSizes, read_work};
 
 use super::{UNBLOCKED, waiting_time};
 use crate::blocking::pops::{BlockedId, PopState, Popped, blocked_bytes};
@@ -89,24 +89,24 @@ impl PopWait {
     }
 
     /// Continues the pop.
-    pub fn poll(&mut self, connection: &mut Connection, view: &impl NodeView) -> Option<Next> {
+    pub fn poll(&mut self, conn: &mut Connection, view: &impl NodeView) -> Option<Next> {
         match self.stage {
-            PopStage::Look { is_sure } => self.look(connection, view, is_sure),
-            PopStage::Reading(ref read) if !read.is_ready() => connection.sleep_until_woken(view),
-            PopStage::Reading(_) => self.finish_read(connection, view),
+            PopStage::Look { is_sure } => self.look(conn, view, is_sure),
+            PopStage::Reading(ref read) if !read.is_ready() => conn.sleep_until_woken(view),
+            PopStage::Reading(_) => self.finish_read(conn, view),
             PopStage::Missed => self.join_queues(view, false),
-            PopStage::Queued(id) => self.wait_in_queues(connection, view, id),
+            PopStage::Queued(id) => self.wait_in_queues(conn, view, id),
             PopStage::Overdue(id, until) => match view.pop_state(id, true) {
-                PopState::Popped(popped) => end_with(connection, view, popped),
+                PopState::Popped(popped) => end_with(conn, view, popped),
                 PopState::Forwarded if waiting_time(view) < Now(u64::MAX) => {
-                    Some(connection.after_flush(Next::WaitWhileOpen(None)))
+                    Some(conn.after_flush(Next::WaitWhileOpen(None)))
                 }
                 PopState::UnderWay | PopState::Forwarded if view.now() < until => {
-                    Some(connection.after_flush(Next::WaitWhileOpen(Some(until))))
+                    Some(conn.after_flush(Next::WaitWhileOpen(Some(until))))
                 }
                 PopState::UnderWay | PopState::Forwarded | PopState::Nothing | PopState::Denied => {
                     view.leave_queues(id);
-                    end_without_element(connection, view)
+                    end_without_element(conn, view)
                 }
             },
         }
@@ -115,7 +115,7 @@ impl PopWait {
     /// Takes the answer to an attempt, or to a ReadIndex.
     pub fn take(
         &mut self,
-        connection: &mut Connection,
+        conn: &mut Connection,
         view: &impl NodeView,
         answer: ClientAnswer<'_>,
     ) -> Option<Next> {
@@ -125,32 +125,25 @@ impl PopWait {
             ClientAnswer::Unserved(unserved) => Outcome::Failed(Failure::Unserved(unserved)),
             _ => Outcome::Nil,
         };
-        if self.finish_unless_nil(connection, view, popped) {
-            return connection.done(view);
+        if self.finish_unless_nil(conn, view, popped) {
+            return conn.done(view);
         }
         let has_missed = has_popped && needs_log(view, &self.pop);
         self.stage = if has_missed { PopStage::Missed } else { PopStage::Look { is_sure: true } };
-        connection.note_time(view);
+        conn.note_time(view);
         None
     }
 
-    fn look(
-        &mut self,
-        connection: &mut Connection,
-        view: &impl NodeView,
-        is_sure: bool,
-    ) -> Option<Next> {
-        if self.has_waited && connection.refuse_unpermitted(&self.pop) {
-            return count_wait(connection, view);
+    fn look(&mut self, conn: &mut Connection, view: &impl NodeView, is_sure: bool) -> Option<Next> {
+        if self.has_waited && conn.refuse_unpermitted(&self.pop) {
+            return count_wait(conn, view);
         }
         if is_sure && self.pop.only_reads() && !needs_log(view, &self.pop) {
-            let meets_overdue =
-                |it: &Store| it.overdue().is_read_by(&self.pop.command, view.clock());
-            if self.may_tick && view.store().is_some_and(meets_overdue) {
+            if self.may_tick && view.store().overdue().is_read_by(&self.pop.command, view.clock()) {
                 self.may_tick = false;
                 return Some(Next::Ask(Request::ReadAfterTick));
             }
-            return self.read(connection, view);
+            return self.read(conn, view);
         }
         // Its own pop could take an element that is on its way to an earlier client.
         if !self.must_ask && is_behind_others(view, &self.pop) {
@@ -167,17 +160,15 @@ impl PopWait {
     }
 
     /// Runs an XREAD, on a reader thread if it is slow or needs the disk.
-    fn read(&mut self, connection: &mut Connection, view: &impl NodeView) -> Option<Next> {
+    fn read(&mut self, conn: &mut Connection, view: &impl NodeView) -> Option<Next> {
         let pop = Arc::clone(&self.pop);
         let command = pop.decoded();
         let clock = view.clock();
-        let Some(store) = view.store() else {
-            return self.end_read(connection, view, view.read(&command, clock));
-        };
+        let store = view.store();
         let records = store.applied_view(clock);
         let work = read_work(&command, ServedSizes(Some(store)));
         if let Some(outcome) = records.read_at_once(&command, work, || records.read(&command)) {
-            return self.end_read(connection, view, outcome);
+            return self.end_read(conn, view, outcome);
         }
         let layout = store.layout();
         let task = records
@@ -189,23 +180,23 @@ impl PopWait {
         None
     }
 
-    fn finish_read(&mut self, connection: &mut Connection, view: &impl NodeView) -> Option<Next> {
+    fn finish_read(&mut self, conn: &mut Connection, view: &impl NodeView) -> Option<Next> {
         let stage = mem::replace(&mut self.stage, PopStage::Look { is_sure: true });
         let PopStage::Reading(read) = stage else { unreachable!("the caller has matched it") };
         let Some(result) = read.finish() else { return None };
-        self.end_read(connection, view, result.unwrap_or(Outcome::OUT_OF_MEMORY))
+        self.end_read(conn, view, result.unwrap_or(Outcome::OUT_OF_MEMORY))
     }
 
     fn end_read(
         &mut self,
-        connection: &mut Connection,
+        conn: &mut Connection,
         view: &impl NodeView,
         outcome: Outcome,
     ) -> Option<Next> {
-        if !self.finish_unless_nil(connection, view, outcome) {
+        if !self.finish_unless_nil(conn, view, outcome) {
             return self.join_queues(view, false);
         }
-        if self.has_waited { count_wait(connection, view) } else { None }
+        if self.has_waited { count_wait(conn, view) } else { None }
     }
 
     fn join_queues(&mut self, view: &impl NodeView, must_ask: bool) -> Option<Next> {
@@ -215,7 +206,7 @@ impl PopWait {
 
     fn wait_in_queues(
         &mut self,
-        connection: &mut Connection,
+        conn: &mut Connection,
         view: &impl NodeView,
         id: BlockedId,
     ) -> Option<Next> {
@@ -226,14 +217,14 @@ impl PopWait {
             return None;
         }
         // Check this after joining the queues: the node wakes their clients at each change of role.
-        let is_replica = view.store().is_some_and(|store| store.following.refuses_writes());
+        let is_replica = view.store().following.refuses_writes();
         self.needs_master |= !is_replica;
         let has_lost_master = is_replica && self.needs_master;
         // A pop that is under way may precede the fence in the log. Its client must get the
         // element, because the log would refuse to put it back.
         match view.pop_state(id, has_lost_master) {
-            PopState::Popped(popped) => end_with(connection, view, popped),
-            PopState::Nothing if has_lost_master => end_at_replica(connection, view),
+            PopState::Popped(popped) => end_with(conn, view, popped),
+            PopState::Nothing if has_lost_master => end_at_replica(conn, view),
             // The client has left its queues, so the pop begins anew.
             PopState::Denied => {
                 self.stage = PopStage::Look { is_sure: false };
@@ -242,7 +233,7 @@ impl PopWait {
                 None
             }
             PopState::Nothing | PopState::UnderWay | PopState::Forwarded => {
-                Some(connection.after_flush(Next::WaitWhileOpen(self.deadline)))
+                Some(conn.after_flush(Next::WaitWhileOpen(self.deadline)))
             }
         }
     }
@@ -250,7 +241,7 @@ impl PopWait {
     /// Replies with the outcome of an attempt. False if that has found nothing.
     fn finish_unless_nil(
         &mut self,
-        connection: &mut Connection,
+        conn: &mut Connection,
         view: &impl NodeView,
         outcome: Outcome,
     ) -> bool {
@@ -262,7 +253,7 @@ impl PopWait {
                 if self.has_waited {
                     view.end_wait();
                 }
-                connection.finish_pop(Ok(outcome));
+                conn.finish_pop(Ok(outcome));
                 return true;
             }
         }
@@ -271,48 +262,48 @@ impl PopWait {
 }
 
 /// Ends the wait with what the node has popped.
-fn end_with(connection: &mut Connection, view: &impl NodeView, popped: Popped) -> Option<Next> {
+fn end_with(conn: &mut Connection, view: &impl NodeView, popped: Popped) -> Option<Next> {
     // The element may announce a change of keys that the client caches.
-    if connection.profile().redirect.is_some() {
-        connection.invalidate_before(view, NO_OWN_ENTRIES, false);
+    if conn.profile().redirect.is_some() {
+        conn.invalidate_before(view, NO_OWN_ENTRIES, false);
     }
-    connection.finish_pop(popped);
-    count_wait(connection, view)
+    conn.finish_pop(popped);
+    count_wait(conn, view)
 }
 
 /// Ends a blocking pop whose time is over.
-fn end_without_element(connection: &mut Connection, view: &impl NodeView) -> Option<Next> {
+fn end_without_element(conn: &mut Connection, view: &impl NodeView) -> Option<Next> {
     // Nil would mean that there was no element. The client can ask another node.
     if view.is_stopping() {
-        return connection.disconnect();
+        return conn.disconnect();
     }
     let is_error = view.unblocked() == Some(UnblockMode::WithError);
     // For all forms alike, also those whose reply is a single element.
     let nothing = if is_error { Reply::error(UNBLOCKED) } else { Reply::NullArray };
-    connection.finish_ask(nothing);
-    count_wait(connection, view)
+    conn.finish_ask(nothing);
+    count_wait(conn, view)
 }
 
 /// Ends a wait as Redis does when it becomes a replica. The closed connection makes the client look
 /// for the new master.
-fn end_at_replica(connection: &mut Connection, view: &impl NodeView) -> Option<Next> {
-    connection.finish_ask(Reply::error(BECAME_REPLICA));
-    connection.state.close();
-    count_wait(connection, view)
+fn end_at_replica(conn: &mut Connection, view: &impl NodeView) -> Option<Next> {
+    conn.finish_ask(Reply::error(BECAME_REPLICA));
+    conn.state.close();
+    count_wait(conn, view)
 }
 
 /// Counts a pop that has waited, without the time of its wait, as Redis does. Nobody may find
 /// the client served and its command not counted.
-fn count_wait(connection: &mut Connection, view: &impl NodeView) -> Option<Next> {
-    connection.add_time(Duration::ZERO);
-    connection.report(view);
+fn count_wait(conn: &mut Connection, view: &impl NodeView) -> Option<Next> {
+    conn.add_time(Duration::ZERO);
+    conn.report(view);
     view.end_wait();
     None
 }
 
 /// True if another group owns one of the keys.
 fn is_elsewhere(view: &impl NodeView, pop: &BlockingPop) -> bool {
-    let Some(layout) = view.store().and_then(Store::layout) else { return false };
+    let Some(layout) = view.store().layout() else { return false };
     let mut is_elsewhere = false;
     pop.decoded().for_each_key(&mut |key| is_elsewhere |= !layout.holds(slot_number(key)));
     is_elsewhere
@@ -345,10 +336,11 @@ fn may_pop(view: &impl NodeView, pop: &BlockingPop) -> bool {
 /// True if this node cannot tell whether a pop should wait: another group has its keys, a
 /// transaction has locked one, or the cluster follows a source, and its log would refuse the pop.
 fn needs_log(view: &impl NodeView, pop: &BlockingPop) -> bool {
-    let is_refused = |store: &Store| match pop.only_reads() {
-        true => store.following.is_copying(),
-        false => store.following.refuses_writes(),
+    let store = view.store();
+    let is_refused = if pop.only_reads() {
+        store.following.is_copying()
+    } else {
+        store.following.refuses_writes()
     };
-    let is_locked = |store: &Store| store.groups.locks.is_blocked(&pop.command);
-    is_elsewhere(view, pop) || view.store().is_some_and(|it| is_refused(it) || is_locked(it))
+    is_elsewhere(view, pop) || is_refused || store.groups.locks.is_blocked(&pop.command)
 }

@@ -71,31 +71,31 @@ impl PsyncWait {
     /// Takes the ReadIndex, after which the node has every write that was acknowledged before.
     pub fn take(
         &self,
-        connection: &mut Connection,
+        conn: &mut Connection,
         view: &impl NodeView,
         answer: &ClientAnswer<'_>,
     ) -> Option<Next> {
         match answer {
             ClientAnswer::MayRead => None,
-            answer => self.refuse(connection, view, &answer.unserved().to_string()),
+            answer => self.refuse(conn, view, &answer.unserved().to_string()),
         }
     }
 
     /// Sends what is due.
-    pub fn poll(&mut self, connection: &mut Connection, view: &impl NodeView) -> Option<Next> {
-        let is_following = view.store().is_some_and(|store| store.following.is_following());
+    pub fn poll(&mut self, conn: &mut Connection, view: &impl NodeView) -> Option<Next> {
+        let is_following = view.store().following.is_following();
         match self.handshake {
-            _ if must_end(connection, view) => self.close(connection, view),
-            Handshake::New if self.asked.tool.is_some() => self.begin_sync(connection, view),
+            _ if must_end(conn, view) => self.close(conn, view),
+            Handshake::New if self.asked.tool.is_some() => self.begin_sync(conn, view),
             Handshake::New | Handshake::Done { .. }
                 if is_following && self.asked.tool.is_none() =>
             {
-                self.fail(connection, view, IS_FOLLOWING)
+                self.fail(conn, view, IS_FOLLOWING)
             }
-            Handshake::New => self.begin(connection, view),
-            Handshake::Preparing(since) => self.await_copy(connection, view, since),
-            Handshake::Done { copy_len: 1.., .. } => self.send_copy(connection, view),
-            Handshake::Done { .. } => self.send_stream(connection, view),
+            Handshake::New => self.begin(conn, view),
+            Handshake::Preparing(since) => self.await_copy(conn, view, since),
+            Handshake::Done { copy_len: 1.., .. } => self.send_copy(conn, view),
+            Handshake::Done { .. } => self.send_stream(conn, view),
         }
     }
 
@@ -106,79 +106,65 @@ impl PsyncWait {
         }
     }
 
-    fn close(&self, connection: &mut Connection, view: &impl NodeView) -> Option<Next> {
+    fn close(&self, conn: &mut Connection, view: &impl NodeView) -> Option<Next> {
         self.leave(view);
-        connection.disconnect()
+        conn.disconnect()
     }
 
     /// Refuses the replica, or drops it once it has a link.
-    fn fail(
-        &self,
-        connection: &mut Connection,
-        view: &impl NodeView,
-        reason: &str,
-    ) -> Option<Next> {
+    fn fail(&self, conn: &mut Connection, view: &impl NodeView, reason: &str) -> Option<Next> {
         let history = match self.handshake {
             Handshake::Done { .. } if self.asked.tool.is_some() => {
-                return self.close(connection, view);
+                return self.close(conn, view);
             }
             Handshake::Done { history, .. } => Some(history),
             Handshake::New | Handshake::Preparing(_) => None,
         };
         view.redis_replicas(|replicas| replicas.fail(history, view.now(), reason));
-        if history.is_some() {
-            connection.disconnect()
-        } else {
-            self.refuse(connection, view, reason)
-        }
+        if history.is_some() { conn.disconnect() } else { self.refuse(conn, view, reason) }
     }
 
-    fn refuse(
-        &self,
-        connection: &mut Connection,
-        view: &impl NodeView,
-        reason: &str,
-    ) -> Option<Next> {
+    fn refuse(&self, conn: &mut Connection, view: &impl NodeView, reason: &str) -> Option<Next> {
         // After this code a replica logs the text, and tries again a second later. After any other
         // one it falls back to SYNC, and then connects again at once (`syncWithMaster`).
         let code = if self.asked.tool.is_some() { "" } else { "NOMASTERLINK " };
-        connection.reply(view, Reply::error(format!("{code}{reason}")))
+        conn.reply(view, Reply::error(format!("{code}{reason}")))
     }
 
     /// Begins the file of SYNC.
-    fn begin_sync(&mut self, connection: &mut Connection, view: &impl NodeView) -> Option<Next> {
+    fn begin_sync(&mut self, conn: &mut Connection, view: &impl NodeView) -> Option<Next> {
         if self.asked.tool != Some(SyncFile::Empty) {
             (self.handshake, self.spoke_at) = (Handshake::Preparing(view.now()), view.now());
             return None;
         }
         let Some(Ok(page)) = view.changes(None, 1) else {
-            return self.refuse(connection, view, &format!("ERR {NO_FEED}"));
+            return self.refuse(conn, view, &format!("ERR {NO_FEED}"));
         };
         let file = Encoder::new(Vec::new(), self.asked.format, UnixTime::default());
         let file = file.and_then(Encoder::finish).expect("a vector takes all bytes");
-        self.link(connection, view, Checkpoint { index: page.next, offset: 0 }, None, 0);
-        self.say(connection, view, &[format!("${}\r\n", file.len()).into_bytes(), file].concat())
+        self.link(conn, view, Checkpoint { index: page.next, offset: 0 }, None, 0);
+        self.say(conn, view, &[format!("${}\r\n", file.len()).into_bytes(), file].concat())
     }
 
     /// Continues the replica's stream if the feed still has it, or else asks for a copy.
-    fn begin(&mut self, connection: &mut Connection, view: &impl NodeView) -> Option<Next> {
+    fn begin(&mut self, conn: &mut Connection, view: &impl NodeView) -> Option<Next> {
         if RedisReplicas::is_kept_by_other(&self.asked, view.cluster_id()) {
-            return self.fail(connection, view, IS_FOREIGN);
+            return self.fail(conn, view, IS_FOREIGN);
         }
         let start = view.redis_replicas(|replicas| replicas.checkpoint(&self.asked));
         let Some(page) = view.replica_changes(start.map(|it| it.index), 1) else {
-            return self.fail(connection, view, NO_FEED);
+            return self.fail(conn, view, NO_FEED);
         };
         if let (Some(start), Some(from), Ok(_)) = (start, &self.asked.from, page) {
-            let id = self.link(connection, view, start, Some(from.offset), 0);
-            return self.say(connection, view, format!("+CONTINUE {id}\r\n").as_bytes());
+            let id = self.link(conn, view, start, Some(from.offset), 0);
+            return self.say(conn, view, format!("+CONTINUE {id}\r\n").as_bytes());
         }
-        if view.store().is_some_and(|store| store.following.refuses_writes()) {
-            return self.fail(connection, view, IS_FENCED);
+        if view.store().following.refuses_writes() {
+            return self.fail(conn, view, IS_FENCED);
         }
         let now = view.now();
         if let Some(reason) = view.redis_replicas(|it| it.recent_failure(&self.asked, now)) {
-            return self.fail(connection, view, &reason);
+            return self.fail(conn, view, &reason);
         }
         (self.handshake, self.spoke_at) = (Handshake::Preparing(now), now);
         None
@@ -187,17 +173,17 @@ impl PsyncWait {
     /// Begins the history of this connection, and returns its replication id.
     fn link(
         &mut self,
-        connection: &mut Connection,
+        conn: &mut Connection,
         view: &impl NodeView,
         start: Checkpoint,
         resumes: Option<u64>,
         copy_len: u64,
     ) -> String {
-        let kept = view.store().and_then(|store| store.following.switchover().kept_replica);
+        let kept = view.store().following.switchover().kept_replica;
         let is_kept = kept.is_some_and(|it| it.ends_with(&format!(":{}", self.asked.port)));
         let keeper = view.cluster_id().filter(|_| is_kept);
         let (history, id) = view.redis_replicas(|replicas| {
-            let client = connection.state.id();
+            let client = conn.state.id();
             let history = replicas.begin(client, &self.asked, start, resumes, view.now());
             replicas.keep(history, keeper);
             (history, replicas.replication_id(history))
@@ -206,86 +192,81 @@ impl PsyncWait {
         let renames = if self.asked.tool.is_some() {
             Renames::default()
         } else {
-            connection.state.server_info.access.renames.clone()
+            conn.state.server_info.access.renames.clone()
         };
         let stream = ReplicaStream::new(self.asked.format, start, resumes.unwrap_or(0))
             .for_valkey(self.asked.is_valkey)
             .with_renames(renames);
         self.handshake = Handshake::Done { history, copy_len, stream };
-        connection.become_replica(view);
+        conn.become_replica(view);
         id
     }
 
-    fn ask_for_copy(&self, connection: &Connection, view: &impl NodeView) -> Reply {
+    fn ask_for_copy(&self, conn: &Connection, view: &impl NodeView) -> Reply {
         let Psync { format, is_valkey, tool, .. } = self.asked;
         let content = match tool {
             None => RdbContent::FullCopy { format, is_valkey },
             Some(file) => RdbContent::BeforeStream { is_shard: file == SyncFile::Shard },
         };
-        view.answer(connection.profile(), &NodeRequest::Rdb(content))
+        view.answer(conn.profile(), &NodeRequest::Rdb(content))
     }
 
     /// The replica keeps its data until the node knows that the whole copy can be written.
     fn await_copy(
         &mut self,
-        connection: &mut Connection,
+        conn: &mut Connection,
         view: &impl NodeView,
         since: Now,
     ) -> Option<Next> {
         let now = view.now();
-        match self.ask_for_copy(connection, view) {
-            Reply::Null if now >= self.spoke_at + SILENCE_MAX => self.say(connection, view, b"\n"),
-            Reply::Null => connection.sleep_until(now + LOOK_INTERVAL),
+        match self.ask_for_copy(conn, view) {
+            Reply::Null if now >= self.spoke_at + SILENCE_MAX => self.say(conn, view, b"\n"),
+            Reply::Null => conn.sleep_until(now + LOOK_INTERVAL),
             Reply::Array(head) if let [Reply::Integer(index), Reply::Integer(len)] = head[..] => {
                 let start = Checkpoint { index: index.cast_unsigned(), offset: 0 };
-                let id = self.link(connection, view, start, None, len.cast_unsigned());
+                let id = self.link(conn, view, start, None, len.cast_unsigned());
                 let line = self.asked.tool.map_or(format!("+FULLRESYNC {id} 0\r\n"), |_| "".into());
-                self.say(connection, view, format!("{line}${len}\r\n").as_bytes())
+                self.say(conn, view, format!("{line}${len}\r\n").as_bytes())
             }
-            refusal if self.asked.tool.is_some() => connection.reply(view, refusal),
-            Reply::Unserved(unserved) => self.refuse(connection, view, &unserved.to_string()),
+            refusal if self.asked.tool.is_some() => conn.reply(view, refusal),
+            Reply::Unserved(unserved) => self.refuse(conn, view, &unserved.to_string()),
             Reply::Error(text) => {
                 let reason = text.strip_prefix("ERR ").unwrap_or(&text);
                 let (format, took) = (self.asked.format, now.since(since));
                 view.redis_replicas(|replicas| replicas.back_off(format, now, took, reason));
-                self.fail(connection, view, reason)
+                self.fail(conn, view, reason)
             }
-            refusal => connection.reply(view, refusal),
+            refusal => conn.reply(view, refusal),
         }
     }
 
-    fn send_copy(&mut self, connection: &mut Connection, view: &impl NodeView) -> Option<Next> {
-        match (self.ask_for_copy(connection, view), &mut self.handshake) {
-            (Reply::Null, _) => connection.sleep_until(view.now() + LOOK_INTERVAL),
+    fn send_copy(&mut self, conn: &mut Connection, view: &impl NodeView) -> Option<Next> {
+        match (self.ask_for_copy(conn, view), &mut self.handshake) {
+            (Reply::Null, _) => conn.sleep_until(view.now() + LOOK_INTERVAL),
             (Reply::Bulk(piece), Handshake::Done { history, copy_len, .. }) => {
                 *copy_len -= piece.len() as u64;
                 view.redis_replicas(|replicas| replicas.note_copied(*history, view.now()));
-                self.say(connection, view, &piece)
+                self.say(conn, view, &piece)
             }
-            (Reply::Error(text), _) => self.fail(connection, view, &text),
-            _ => self.close(connection, view),
+            (Reply::Error(text), _) => self.fail(conn, view, &text),
+            _ => self.close(conn, view),
         }
     }
 
-    fn say(
-        &mut self,
-        connection: &mut Connection,
-        view: &impl NodeView,
-        bytes: &[u8],
-    ) -> Option<Next> {
-        connection.responder.put_raw(bytes);
+    fn say(&mut self, conn: &mut Connection, view: &impl NodeView, bytes: &[u8]) -> Option<Next> {
+        conn.responder.put_raw(bytes);
         self.spoke_at = view.now();
         Some(Next::Flush)
     }
 
     /// Sends one part. The front end then reads, and goes on when the node wakes the client.
-    fn send_stream(&mut self, connection: &mut Connection, view: &impl NodeView) -> Option<Next> {
+    fn send_stream(&mut self, conn: &mut Connection, view: &impl NodeView) -> Option<Next> {
         let Handshake::Done { history, stream, .. } = &mut self.handshake else {
             unreachable!("the caller has matched it");
         };
         let (history, mut acknowledged) = (*history, None);
-        if !connection.take_acknowledgements(|offset| acknowledged = Some(offset)) {
-            return self.close(connection, view);
+        if !conn.take_acknowledgements(|offset| acknowledged = Some(offset)) {
+            return self.close(conn, view);
         }
         view.wake_at(&Signal::Progress);
         if stream.needs_page() {
@@ -296,13 +277,13 @@ impl PsyncWait {
                 None => view.replica_changes(since, PAGE_CHANGES),
             };
             let Some(Ok(page)) = page else {
-                return self.fail(connection, view, IS_BEHIND);
+                return self.fail(conn, view, IS_BEHIND);
             };
             stream.take_page(page);
         }
         // Check the rights after the page is read: so no page holds changes from after their loss.
-        if connection.state.has_other_rights() {
-            return self.close(connection, view);
+        if conn.state.has_other_rights() {
+            return self.close(conn, view);
         }
         let (mut part, has_changes) = (Vec::new(), !stream.needs_page());
         let result = stream.write_part(&mut part);
@@ -321,10 +302,10 @@ impl PsyncWait {
             }
         });
         if !part.is_empty() {
-            self.say(connection, view, &part);
+            self.say(conn, view, &part);
         }
         if let Err(reason) = result {
-            return self.fail(connection, view, &reason);
+            return self.fail(conn, view, &reason);
         }
         if has_changes {
             view.waker().wake();

@@ -32,47 +32,45 @@ impl RdbTransfer {
 
     /// Takes the ReadIndex, after which the node has every write that was acknowledged before SYNC.
     pub fn take(
-        connection: &mut Connection,
+        conn: &mut Connection,
         view: &impl NodeView,
         answer: &ClientAnswer<'_>,
     ) -> Option<Next> {
         match answer {
             ClientAnswer::MayRead => None,
-            answer => connection.reply(view, Reply::Unserved(answer.unserved())),
+            answer => conn.reply(view, Reply::Unserved(answer.unserved())),
         }
     }
 
     /// Sends the next piece, if it is ready.
-    pub fn poll(&mut self, connection: &mut Connection, view: &impl NodeView) -> Option<Next> {
+    pub fn poll(&mut self, conn: &mut Connection, view: &impl NodeView) -> Option<Next> {
         let RdbTransfer { content, has_begun } = *self;
-        let must_end = must_end(connection, view);
+        let must_end = must_end(conn, view);
         let reply = if must_end {
             Reply::Unserved(Rejected::Stopping.into())
         } else {
-            view.answer(connection.profile(), &NodeRequest::Rdb(content))
+            view.answer(conn.profile(), &NodeRequest::Rdb(content))
         };
         match reply {
-            Reply::Null => return connection.sleep_until(view.now() + LOOK_INTERVAL),
+            Reply::Null => return conn.sleep_until(view.now() + LOOK_INTERVAL),
             Reply::Bulk(piece) => {
-                connection.responder.put_raw(&piece);
+                conn.responder.put_raw(&piece);
                 self.has_begun = true;
                 return Some(Next::Flush);
             }
             reply if has_begun || must_end => {
-                connection.finish_ask(Reply::Several(Vec::new()));
+                conn.finish_ask(Reply::Several(Vec::new()));
                 if reply != Reply::OK {
-                    connection.state.close();
+                    conn.state.close();
                 }
             }
-            refusal => connection.finish_ask(refusal),
+            refusal => conn.finish_ask(refusal),
         }
-        connection.done(view)
+        conn.done(view)
     }
 }
 
 /// True if the client may get no further data.
-pub(crate) fn must_end(connection: &mut Connection, view: &impl NodeView) -> bool {
-    view.is_stopping()
-        || connection.state.has_other_rights()
-        || connection.output().len() > UNREAD_BYTES_MAX
+pub(crate) fn must_end(conn: &mut Connection, view: &impl NodeView) -> bool {
+    view.is_stopping() || conn.state.has_other_rights() || conn.output().len() > UNREAD_BYTES_MAX
 }

@@ -41,33 +41,22 @@ type ReplyMemory = Option<Result<Reserved, Shortage>>;
 impl ReadPass {
     /// Executes the next reads of the oldest run, and writes their replies.
     #[inline]
-    pub fn run(self, connection: &mut Connection, view: &impl NodeView) -> PassEnd {
+    pub fn run(self, conn: &mut Connection, view: &impl NodeView) -> PassEnd {
         let clock = view.clock();
-        connection.long.release();
-        let Some(store) = view.store() else {
-            while connection.has_next_read() {
-                let (command, cursor) = connection.run().next_read();
-                let outcome = self.read(view, &command, clock);
-                drop(command);
-                if !connection.reply_to_read(cursor, outcome) {
-                    break;
-                }
-            }
-            connection.end_reads();
-            return PassEnd::Done { work: 0 };
-        };
+        conn.long.release();
+        let store = view.store();
         let records = store.view(self.is_local, clock);
-        let touches = store.policies().wants_notes() && !connection.profile().no_touch;
+        let touches = store.policies().wants_notes() && !conn.profile().no_touch;
         let has_cold = store.has_cold();
-        let count = connection.run().command_count();
+        let count = conn.run().command_count();
         let (mut done, mut misses, mut work) = (0, 0, 0);
         let mut memory = None;
         let mut stop = None;
 
-        while connection.has_next_read() {
-            let (command, cursor) = connection.runs.current().next_read();
+        while conn.has_next_read() {
+            let (command, cursor) = conn.runs.current().next_read();
             let mut estimated = 0;
-            let outcome = if let Some(tasks) = &mut connection.read_tasks
+            let outcome = if let Some(tasks) = &mut conn.read_tasks
                 && let Some(finished) = tasks.take(&records, &command, count - done, view.turn())
             {
                 misses += usize::from(finished.was_cold);
@@ -99,26 +88,26 @@ impl ReadPass {
                 misses += usize::from(has_cold && loads_while_replying(&outcome));
             }
             drop(command);
-            if !connection.reply_to_read(cursor, outcome) || work >= CHUNK_WORK_MAX {
+            if !conn.reply_to_read(cursor, outcome) || work >= CHUNK_WORK_MAX {
                 break;
             }
         }
 
         match stop {
-            None => connection.end_reads(),
-            Some(_) => connection.runs.current_mut().phase = Phase::Rest,
+            None => conn.end_reads(),
+            Some(_) => conn.runs.current_mut().phase = Phase::Rest,
         }
         if has_cold {
             store.read_counts.add(done.saturating_sub(misses), misses.min(done));
         }
-        match &mut connection.read_tasks {
-            Some(_) if done == count => connection.read_tasks = None,
+        match &mut conn.read_tasks {
+            Some(_) if done == count => conn.read_tasks = None,
             // Each read has its own time to wait for memory.
             Some(tasks) if done > 0 => tasks.memory_until = None,
             _ => {}
         }
         if let (None, Some(Ok(reserved))) = (&stop, memory) {
-            connection.responder.hold(reserved);
+            conn.responder.hold(reserved);
         }
         stop.unwrap_or(PassEnd::Done { work })
     }

@@ -74,7 +74,7 @@ impl ReadTasks {
         position: ReadPosition<'_>,
         may_wait: bool,
     ) -> Result<Vec<ReaderJob>, Shortage> {
-        let store = view.store().expect("only a store has read tasks");
+        let store = view.store();
         let records = store.view(is_local, view.clock());
         let mut jobs = Vec::new();
         let mut reads = run.reads();

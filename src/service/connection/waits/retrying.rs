@@ -42,13 +42,8 @@ pub(crate) struct Retry {
 }
 
 impl Retry {
-    pub fn new(
-        connection: &Connection,
-        now: Now,
-        outcomes: Vec<Outcome>,
-        entry: Index,
-    ) -> Box<Retry> {
-        let schedule = RetrySchedule::until(now + connection.request_timeout);
+    pub fn new(conn: &Connection, now: Now, outcomes: Vec<Outcome>, entry: Index) -> Box<Retry> {
+        let schedule = RetrySchedule::until(now + conn.request_timeout);
         let mut retry =
             Retry { outcomes, entry, propose_at: now, progress_at: now, is_alone: false, schedule };
         retry.schedule_next(now);
@@ -56,13 +51,13 @@ impl Retry {
     }
 
     /// Proposes the pending commands when they are due.
-    pub fn poll(&self, connection: &mut Connection, view: &impl NodeView) -> Option<Next> {
+    pub fn poll(&self, conn: &mut Connection, view: &impl NodeView) -> Option<Next> {
         if waiting_time(view) < self.propose_at {
-            return connection.sleep_until(self.propose_at);
+            return conn.sleep_until(self.propose_at);
         }
         debug_assert!(self.pending().next().is_some(), "a retry ends with its last command");
         // An invalidation may have ended the tracking of a key that is only read now.
-        connection.forbid_caching();
+        conn.forbid_caching();
         let commands = self.pending().collect::<Vec<_>>().concat();
         Some(Next::Ask(Request::Write(commands.into())))
     }
@@ -76,7 +71,7 @@ impl Retry {
     /// pending.
     pub fn take(
         &mut self,
-        connection: &mut Connection,
+        conn: &mut Connection,
         now: Now,
         answer: ClientAnswer<'_>,
     ) -> Option<ClientAnswer<'static>> {
@@ -84,13 +79,13 @@ impl Retry {
         match answer {
             ClientAnswer::Outcomes(outcomes, entry) => {
                 let earlier = std::mem::replace(&mut self.entry, entry);
-                if let Some(own) = &mut connection.own_changes {
+                if let Some(own) = &mut conn.own_changes {
                     own.push(ChangeSource::Entry(earlier));
                 }
                 let pending = self.outcomes.iter_mut().filter(|it| pending_command(it).is_some());
                 pending.zip(outcomes).for_each(|(pending, outcome)| *pending = outcome);
                 // Each entry has had a reply budget of its own.
-                let memory = &connection.limits().working_memory;
+                let memory = &conn.limits().working_memory;
                 let mut budget = ReplyBudget::new(memory);
                 self.outcomes = self.outcomes.drain(..).map(|it| budget.take(it, memory)).collect();
             }
@@ -98,7 +93,7 @@ impl Retry {
         }
         if self.pending().count() < pending_before {
             self.progress_at = now;
-            self.schedule = RetrySchedule::until(now + connection.request_timeout);
+            self.schedule = RetrySchedule::until(now + conn.request_timeout);
         }
         self.schedule_next(now);
         // The writes of other clients may use up the loads of each entry

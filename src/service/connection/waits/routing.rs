@@ -12,7 +12,7 @@ use crate::shell::Request;
 /// Returns the request itself, or its forwarded form. If its outcomes become the replies of the
 /// run, `commands_done` is the number of outcomes before them.
 pub(crate) fn route(
-    connection: &mut Connection,
+    conn: &mut Connection,
     store: &Store,
     request: Request,
     commands_done: Option<usize>,
@@ -23,7 +23,7 @@ pub(crate) fn route(
                 return Request::Write(batch);
             };
             if let Some(done) = commands_done {
-                RoutedCommand::set_renderings(&mut commands, connection.renderings().skip(done));
+                RoutedCommand::set_renderings(&mut commands, conn.renderings().skip(done));
             }
             ForwardedRequest::Write(commands)
         }
@@ -34,14 +34,14 @@ pub(crate) fn route(
         request => return request,
     };
     // This node hears of no change in another group.
-    connection.forbid_caching();
+    conn.forbid_caching();
     Request::Forwarded(forwarded)
 }
 
 /// Tells the fan-out of a forwarded write which of its commands are eventual.
-pub(crate) fn with_piggybacked(connection: &mut Connection, request: Request) -> Request {
+pub(crate) fn with_piggybacked(conn: &mut Connection, request: Request) -> Request {
     let Request::Forwarded(mut request) = request else { return request };
-    let positions = connection.note_forwarded();
+    let positions = conn.note_forwarded();
     if !positions.is_empty() {
         request = ForwardedRequest::Piggybacked(Box::new(request), positions);
     }

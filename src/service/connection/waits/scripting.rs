@@ -11,7 +11,7 @@ use crate::connection::{Connection, Next};
 use crate::forwarding::forwarded::ForwardedRequest;
 use crate::forwarding::plan::MessageRule;
 use crate::forwarding::plan::jobs::JobPlanner;
-use crate::node_view::NodeView;
+use crate::node_view::{NodeView, has_groups};
 use crate::shell::Request;
 
 /// A job at the node's scripts, or in another group.
@@ -24,11 +24,11 @@ pub(crate) struct JobWait {
 
 impl JobWait {
     /// Gives the job to the node's scripts, unless it names a key of another group.
-    pub fn poll(&mut self, connection: &mut Connection, view: &impl NodeView) -> Option<Next> {
+    pub fn poll(&mut self, conn: &mut Connection, view: &impl NodeView) -> Option<Next> {
         let job = match self.moving.take() {
             Some(job) => Job { after: None, handle: JobHandle::default(), ..*job },
             None => {
-                let mut job = connection.take_job();
+                let mut job = conn.take_job();
                 self.is_forwarded = !is_served(view, &mut job);
                 job
             }
@@ -36,22 +36,22 @@ impl JobWait {
         if self.is_forwarded {
             return Some(Next::Ask(Request::Forwarded(ForwardedRequest::Job(Box::new(job)))));
         }
-        let handle = submit(view, job, &connection.run().keys);
-        connection.runs.note_sent(0, SentAs::Job(handle), 0, false);
+        let handle = submit(view, job, &conn.run().keys);
+        conn.runs.note_sent(0, SentAs::Job(handle), 0, false);
         None
     }
 
     /// Takes the end of the job.
     pub fn take(
         &mut self,
-        connection: &mut Connection,
+        conn: &mut Connection,
         view: &impl NodeView,
         answer: ClientAnswer<'_>,
     ) -> Option<Next> {
         let ClientAnswer::Job(end) = answer else {
-            connection.note_unserved(view, answer.unserved());
-            connection.finish_write(Err(answer.unserved()), view.leader());
-            return connection.done(view);
+            conn.note_unserved(view, answer.unserved());
+            conn.finish_write(Err(answer.unserved()), view.leader());
+            return conn.done(view);
         };
         let end = match *end {
             // Another group does not know the name of a WATCH. The session has its states by now.
@@ -67,15 +67,13 @@ impl JobWait {
                 self.is_forwarded = !self.is_forwarded;
                 return None;
             }
-            JobEnd::Unserved(why)
-                if !self.is_forwarded && connection.must_rediscover(view, why) =>
-            {
-                return connection.disconnect();
+            JobEnd::Unserved(why) if !self.is_forwarded && conn.must_rediscover(view, why) => {
+                return conn.disconnect();
             }
             JobEnd::Done { ref read, ref outcomes, .. } => {
                 count_out_of_memory(view, outcomes);
                 if self.is_forwarded {
-                    connection.note_forwarded();
+                    conn.note_forwarded();
                 }
                 if !read.is_empty() {
                     track(view, read);
@@ -84,10 +82,10 @@ impl JobWait {
             _ => {}
         }
         // An earlier attempt of the run may have been a write.
-        connection.end_tracked_writes(view);
-        connection.forbid_caching_linked();
-        connection.finish_job(end, view.leader());
-        connection.done(view)
+        conn.end_tracked_writes(view);
+        conn.forbid_caching_linked();
+        conn.finish_job(end, view.leader());
+        conn.done(view)
     }
 }
 
@@ -104,7 +102,8 @@ pub(crate) fn submit(view: &impl NodeView, job: Job, keys: &RunKeys) -> JobHandl
 /// for scripts checks each key too, but that costs two wake-ups.
 pub(crate) fn is_served(view: &impl NodeView, job: &mut Job) -> bool {
     let mut is_served = true;
-    if let Some(store) = view.store().filter(|store| store.layout_revision() > 0) {
+    let store = view.store();
+    if has_groups(view) {
         if job.steps.len() > 1 {
             let planner = JobPlanner {
                 store,
@@ -130,7 +129,7 @@ pub(crate) fn is_served(view: &impl NodeView, job: &mut Job) -> bool {
 fn track(view: &impl NodeView, read: &[(Key, KeyState)]) {
     let names = read.iter().map(|(key, _)| Database::client_key(key.clone())).collect();
     view.track(&RunKeys { read: names, ..RunKeys::default() });
-    let Some(store) = view.store() else { return };
+    let store = view.store();
     let changed = read.iter().filter(|(key, state)| !store.is_unchanged(key, *state));
     view.invalidate(&changed.map(|(key, _)| key.clone()).collect::<Vec<_>>());
 }

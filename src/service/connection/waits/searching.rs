@@ -19,7 +19,7 @@ use super::exchange::reply_of;
 use crate::completion::ClientAnswer;
 use crate::connection::{Connection, Next};
 use crate::forwarding::forwarded::ForwardedRequest;
-use crate::node_view::{NodeView, layout_revision};
+use crate::node_view::{NodeView, has_groups};
 use crate::search::{SearchEnd, SearchJob};
 use crate::shell::Request;
 use crate::write_chunks::DEL_KEYS_MAX;
@@ -71,7 +71,7 @@ impl SearchWait {
     }
 
     /// Continues the command.
-    pub fn poll(&mut self, connection: &mut Connection, view: &impl NodeView) -> Option<Next> {
+    pub fn poll(&mut self, conn: &mut Connection, view: &impl NodeView) -> Option<Next> {
         match &mut self.stage {
             SearchStage::Due => match first_request(view, &self.call) {
                 Some(request) => Some(Next::Ask(request)),
@@ -79,17 +79,17 @@ impl SearchWait {
             },
             SearchStage::Tick => Some(Next::Ask(Request::ReadAfterTick)),
             SearchStage::Job => match view.search_end() {
-                None => connection.sleep_until_woken(view),
+                None => conn.sleep_until_woken(view),
                 Some(SearchEnd::Reply(Reply::Boolean(false)))
                     if self.call.row == INDEX_CHECK_ROW =>
                 {
                     self.enter(SearchStage::Adopting)
                 }
-                Some(SearchEnd::Reply(reply)) => self.end_query(connection, view, reply),
+                Some(SearchEnd::Reply(reply)) => self.end_query(conn, view, reply),
                 Some(SearchEnd::LongReply(reply, reserved)) => {
-                    connection.finish_ask(reply);
-                    connection.responder.hold(reserved);
-                    connection.done(view)
+                    conn.finish_ask(reply);
+                    conn.responder.hold(reserved);
+                    conn.done(view)
                 }
                 Some(SearchEnd::Keys(keys, index, next)) => {
                     self.enter(SearchStage::Deleting { keys, index, next })
@@ -101,8 +101,8 @@ impl SearchWait {
                 Some(SearchEnd::Share(_)) => self.enter(SearchStage::Due),
             },
             // The deletion of a large index is long, so check before each entry.
-            SearchStage::Deleting { .. } if connection.state.has_other_rights() => {
-                self.end_query(connection, view, Reply::error(OTHER_RIGHTS))
+            SearchStage::Deleting { .. } if conn.state.has_other_rights() => {
+                self.end_query(conn, view, Reply::error(OTHER_RIGHTS))
             }
             SearchStage::Deleting { keys, index, next } if keys.is_empty() => {
                 let index = index.clone();
@@ -135,7 +135,7 @@ impl SearchWait {
     /// Takes the answer to the command's request.
     pub fn take(
         &mut self,
-        connection: &mut Connection,
+        conn: &mut Connection,
         view: &impl NodeView,
         answer: ClientAnswer<'_>,
     ) -> Option<Next> {
@@ -156,28 +156,24 @@ impl SearchWait {
                 None
             }
             (SearchStage::Renewing(index, since), answer) => {
-                match (reply_of(answer), view.store()) {
-                    (reply, Some(store)) if reply == Reply::OK => {
-                        store.indexes().note_renewal(index.clone(), *since);
+                match reply_of(answer) {
+                    reply if reply == Reply::OK => {
+                        view.store().indexes().note_renewal(index.clone(), *since);
                     }
                     _ if !self.call.query.is_strong => {}
                     // A query changes nothing, so it is never in doubt.
-                    (Reply::Unserved(Unserved::Unknown(_)), _) => {
-                        return self.end_query(
-                            connection,
-                            view,
-                            Reply::Unserved(Rejected::Busy.into()),
-                        );
+                    Reply::Unserved(Unserved::Unknown(_)) => {
+                        return self.end_query(conn, view, Reply::Unserved(Rejected::Busy.into()));
                     }
-                    (error, _) => return self.end_query(connection, view, error),
+                    error => return self.end_query(conn, view, error),
                 }
                 self.has_renewed = true;
                 self.enter(SearchStage::Due)
             }
             (SearchStage::Dropping(_) | SearchStage::Adopting, answer) => {
-                connection.reply(view, reply_of(answer))
+                conn.reply(view, reply_of(answer))
             }
-            (_, answer) => self.end_query(connection, view, reply_of(answer)),
+            (_, answer) => self.end_query(conn, view, reply_of(answer)),
         }
     }
 
@@ -201,7 +197,7 @@ impl SearchWait {
     /// Takes the reply to a query, or the error of a deletion.
     fn end_query(
         &mut self,
-        connection: &mut Connection,
+        conn: &mut Connection,
         view: &impl NodeView,
         reply: Reply,
     ) -> Option<Next> {
@@ -219,20 +215,20 @@ impl SearchWait {
         }
         let reply = self.error.take().unwrap_or(reply);
         let reply = if self.has_deleted { Reply::Unserved(Unknown::Partly.into()) } else { reply };
-        connection.reply(view, reply)
+        conn.reply(view, reply)
     }
 }
 
 /// The request that a query needs before its job.
 fn first_request(view: &impl NodeView, call: &Arc<SearchCall>) -> Option<Request> {
     let is_only_group = || {
-        let layout = view.store().and_then(|store| store.layout());
+        let layout = view.store().layout();
         layout.is_some_and(|layout| layout.remaining().eq([layout.own]))
     };
     match call.row.handler {
         SearchHandler::Position if is_only_group() => Some(Request::Read),
         SearchHandler::Local(_) => None,
-        _ if layout_revision(view) > 0 => {
+        _ if has_groups(view) => {
             Some(Request::Forwarded(ForwardedRequest::Search(Arc::clone(call))))
         }
         _ => call.query.is_strong.then_some(Request::Read),
@@ -241,7 +237,7 @@ fn first_request(view: &impl NodeView, call: &Arc<SearchCall>) -> Option<Request
 
 /// True if a query may find a key that has expired by this node's clock alone.
 fn meets_overdue(view: &impl NodeView, call: &SearchCall) -> bool {
-    let Some(store) = view.store() else { return false };
+    let store = view.store();
     if call.query.is_by_labels() {
         return store.overdue().any_in_database(call.scope.database, view.clock());
     }

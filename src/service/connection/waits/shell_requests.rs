@@ -4,7 +4,6 @@
 
 use nodesync_base::types::{Index, Rejected};
 use nodesync_commands::Command;
-use nodesync_store::Store;
 
 use super::retrying::Retry;
 use super::writing::{self, WriteWait};
@@ -17,7 +16,7 @@ use crate::connection::runs::in_flight::is_sent_back;
 use crate::connection::runs::phase::SentAs;
 use crate::connection::{Connection, Next};
 use crate::forwarding::forwarded::ForwardedRequest;
-use crate::node_view::{NodeView, layout_revision};
+use crate::node_view::{NodeView, has_groups};
 use crate::shell::Request;
 
 impl Connection {
@@ -25,9 +24,10 @@ impl Connection {
     /// write whose cold values must be loaded first.
     #[inline]
     pub(crate) fn send(&mut self, view: &impl NodeView, mut request: Request) -> Option<Request> {
+        let store = view.store();
         if let Request::Write(commands) = &request
             && self.loads.is_none()
-            && let Some(store) = view.store().filter(|store| store.has_cold())
+            && store.has_cold()
         {
             self.loads = WriteLoads::plan(store, commands);
             if self.loads.is_some() {
@@ -42,7 +42,7 @@ impl Connection {
             _ => None,
         };
         let is_whole_write = matches!(first_attempt, Some(WriteWait::Whole(_)));
-        if let Some(store) = view.store().filter(|store| store.layout_revision() > 0)
+        if has_groups(view)
             // If a slot has left just now, the log sends such a write back.
             && !self.has_pending_states()
         {
@@ -94,17 +94,17 @@ impl Connection {
             self.retry = Some(retry);
             return next;
         }
-        self.step(|wait, connection| wait.poll(connection, view))
+        self.step(|wait, conn| wait.poll(conn, view))
     }
 
     /// Proposes the write once the reader threads have loaded its values.
     #[cold]
     fn poll_loads(&mut self, view: &impl NodeView) -> Option<Next> {
-        let (store, loads): (&Store, _) = view.store().zip(self.loads.as_mut())?;
+        let loads = self.loads.as_mut()?;
         let now = view.now();
         let mut submit = |job| view.submit_read(job);
         let place = &mut self.memory_place;
-        let until = match loads.poll(now, store, place, &view.waker(), &mut submit) {
+        let until = match loads.poll(now, view.store(), place, &view.waker(), &mut submit) {
             Loading::Running => loads.waits_since(now) + self.request_timeout,
             Loading::Paused(until) => until,
             Loading::Ready(commands) => return Some(Next::Ask(Request::Write(commands))),
@@ -128,7 +128,7 @@ impl Connection {
         }
         let has_withheld = self.loads.is_some() && self.end_loads(&mut answer);
         let has_stopped = match &answer {
-            ClientAnswer::Outcomes(all, _) if has_withheld || layout_revision(view) > 0 => {
+            ClientAnswer::Outcomes(all, _) if has_withheld || has_groups(view) => {
                 all.iter().any(is_sent_back)
             }
             // A single group sends back all commands after the first one that it sends back.
@@ -139,7 +139,7 @@ impl Connection {
         if has_stopped || self.retry.is_some() {
             return self.take_partial(view, answer);
         }
-        self.step(|wait, connection| wait.take(connection, view, answer))
+        self.step(|wait, conn| wait.take(conn, view, answer))
     }
 
     /// Takes an answer that lacks the final outcomes of some commands. Those are sent again.
@@ -155,7 +155,7 @@ impl Connection {
             }
             // Only the group router knows the owners.
             ClientAnswer::Outcomes(outcomes, entry)
-                if layout_revision(view) > 0 && outcomes.iter().any(is_sent_back) =>
+                if has_groups(view) && outcomes.iter().any(is_sent_back) =>
             {
                 self.refused = Some(Box::new(ForwardedRequest::Rest(outcomes, entry)));
                 return None;
@@ -183,7 +183,7 @@ impl Connection {
             };
             answer = whole;
         }
-        self.step(|wait, connection| wait.take(connection, view, answer))
+        self.step(|wait, conn| wait.take(conn, view, answer))
     }
 
     /// Frees the loaded values, and gives withheld commands their errors. True if there are any.

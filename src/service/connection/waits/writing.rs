@@ -27,59 +27,57 @@ pub(crate) enum WriteWait {
 impl WriteWait {
     /// Begins the wait of a run with a write, and returns its first step.
     #[inline]
-    pub fn begin(connection: &mut Connection, view: &impl NodeView) -> (WriteWait, Option<Next>) {
-        let keep = connection.repeats_keys();
-        let run = connection.runs.current_mut();
+    pub fn begin(conn: &mut Connection, view: &impl NodeView) -> (WriteWait, Option<Next>) {
+        let keep = conn.repeats_keys();
+        let run = conn.runs.current_mut();
         let (commands, eventual) = (run.take_batch(keep), run.is_eventual());
         view.count(RunKind::Write);
         // Before the run enters the log: otherwise a change right after its reads would be missed.
-        connection.track(view);
+        conn.track(view);
         let own_len = commands.len();
-        let commands =
-            if eventual { with_undrained(connection, view, commands) } else { Ok(commands) };
+        let commands = if eventual { with_undrained(conn, view, commands) } else { Ok(commands) };
         let commands = match commands {
             Ok(commands) => commands,
             Err(unserved) => {
-                connection.end_tracked_writes(view);
-                connection.finish_write(Err(unserved), view.leader());
+                conn.end_tracked_writes(view);
+                conn.finish_write(Err(unserved), view.leader());
                 return (WriteWait::Whole(None), None);
             }
         };
-        if connection.has_tracked_writes() && commands.len() == own_len {
-            connection.own_changes = Some(Vec::new());
+        if conn.has_tracked_writes() && commands.len() == own_len {
+            conn.own_changes = Some(Vec::new());
         }
-        let chunks = chunks_of(connection, view, &commands, connection.run().may_take_long());
-        let is_elsewhere = || view.store().and_then(|it| unless_served(it, &commands)).is_some();
-        if connection.run().has_pending_states() && (chunks.is_some() || is_elsewhere()) {
-            return (WriteWait::Whole(None), hand_back(connection, view, Vec::new(), 0));
+        let chunks = chunks_of(conn, view, &commands, conn.run().may_take_long());
+        let is_elsewhere = || unless_served(view.store(), &commands).is_some();
+        if conn.run().has_pending_states() && (chunks.is_some() || is_elsewhere()) {
+            return (WriteWait::Whole(None), hand_back(conn, view, Vec::new(), 0));
         }
         if let Some(mut chunks) = chunks {
             let polled = match chunks.done(Vec::new()) {
-                Some(refused) => finish(connection, view, refused),
+                Some(refused) => finish(conn, view, refused),
                 None => None,
             };
             return (WriteWait::Chunks(chunks), polled);
         }
         // The first clone allocates, which a short write must not pay for.
-        let is_in_session = connection.run().unanswered().len() == commands.len();
+        let is_in_session = conn.run().unanswered().len() == commands.len();
         let whole = WriteWait::Whole((!is_in_session).then(|| commands.clone()));
         (whole, Some(Next::Ask(Request::Write(commands))))
     }
 
     /// Proposes the next chunk, once it has the permit that it may need.
-    pub fn poll(&mut self, connection: &mut Connection, view: &impl NodeView) -> Option<Next> {
+    pub fn poll(&mut self, conn: &mut Connection, view: &impl NodeView) -> Option<Next> {
         let WriteWait::Chunks(chunks) = self else { unreachable!("its answer ends a whole run") };
         if chunks.is_next_long() {
             view.wake_at(&Signal::Permit);
             chunks.permit = view.work_permit();
             if chunks.permit.is_none() {
-                let until =
-                    *chunks.waits_since.get_or_insert(view.now()) + connection.request_timeout;
+                let until = *chunks.waits_since.get_or_insert(view.now()) + conn.request_timeout;
                 if waiting_time(view) < until {
-                    return connection.sleep_until(until);
+                    return conn.sleep_until(until);
                 }
                 view.end_wait();
-                return self.fail(connection, view, Rejected::Busy.into());
+                return self.fail(conn, view, Rejected::Busy.into());
             }
             view.end_wait();
             chunks.waits_since = None;
@@ -92,15 +90,15 @@ impl WriteWait {
     #[inline]
     pub fn take(
         &mut self,
-        connection: &mut Connection,
+        conn: &mut Connection,
         view: &impl NodeView,
         answer: ClientAnswer<'_>,
     ) -> Option<Next> {
         let ClientAnswer::Outcomes(outcomes, entry) = answer else {
-            return self.fail(connection, view, answer.unserved());
+            return self.fail(conn, view, answer.unserved());
         };
-        connection.awaited = Some(AwaitedEntry { entry, since: connection.launched });
-        if let Some(own) = &mut connection.own_changes {
+        conn.awaited = Some(AwaitedEntry { entry, since: conn.launched });
+        if let Some(own) = &mut conn.own_changes {
             own.push(ChangeSource::Entry(entry));
         }
         let all = match self {
@@ -108,7 +106,7 @@ impl WriteWait {
             WriteWait::Chunks(chunks) => chunks.done(outcomes),
         };
         match all {
-            Some(all) => finish(connection, view, all),
+            Some(all) => finish(conn, view, all),
             None => None,
         }
     }
@@ -120,11 +118,11 @@ impl WriteWait {
 
     /// The commands of a proposal that was refused, as if the log had sent each back. `None` if
     /// they fail as a whole.
-    pub fn as_sent_back(&self, connection: &Connection, why: Unserved) -> Option<Vec<Outcome>> {
+    pub fn as_sent_back(&self, conn: &Connection, why: Unserved) -> Option<Vec<Outcome>> {
         match self {
             WriteWait::Chunks(chunks) => sent_back(chunks.sent(), why),
             WriteWait::Whole(kept) => {
-                let commands = kept.as_deref().unwrap_or(connection.run().unanswered());
+                let commands = kept.as_deref().unwrap_or(conn.run().unanswered());
                 sent_back(commands, why)
                     .filter(|pending| !why.is_lack_of_space() || !all_grow(pending))
             }
@@ -132,29 +130,24 @@ impl WriteWait {
     }
 
     #[cold]
-    fn fail(
-        &mut self,
-        connection: &mut Connection,
-        view: &impl NodeView,
-        why: Unserved,
-    ) -> Option<Next> {
+    fn fail(&mut self, conn: &mut Connection, view: &impl NodeView, why: Unserved) -> Option<Next> {
         let reason = match self {
             WriteWait::Whole(_) => why,
             WriteWait::Chunks(chunks) => match chunks.fail_rest(why) {
-                Some(outcomes) => return finish(connection, view, outcomes),
+                Some(outcomes) => return finish(conn, view, outcomes),
                 None => chunks.broken_off(why),
             },
         };
-        connection.note_unserved(view, why);
-        connection.finish_write(Err(reason), view.leader());
-        connection.done(view)
+        conn.note_unserved(view, why);
+        conn.finish_write(Err(reason), view.leader());
+        conn.done(view)
     }
 }
 
 /// Cuts a run into chunks. `None` if it is one entry that needs no permit.
 #[inline]
 pub(crate) fn chunks_of(
-    connection: &Connection,
+    conn: &Connection,
     view: &impl NodeView,
     commands: &Bytes,
     may_take_long: bool,
@@ -162,41 +155,37 @@ pub(crate) fn chunks_of(
     if !may_take_long {
         return WriteChunks::of_del(commands).map(Box::new);
     }
-    let has_undrained = view.store().is_some_and(|store| store.slots.overlaid() > 0);
-    let (sizes, memory) = (AppliedSizes(view.store()), &connection.limits().working_memory);
+    let has_undrained = view.store().slots.overlaid() > 0;
+    let (sizes, memory) = (AppliedSizes(Some(view.store())), &conn.limits().working_memory);
     let chunks = WriteChunks::by_work(commands, sizes, has_undrained, memory);
     (!chunks.is_one_short_entry(commands.len())).then(|| Box::new(chunks))
 }
 
 /// Ends a run with the outcomes of all its commands.
-fn finish(
-    connection: &mut Connection,
-    view: &impl NodeView,
-    outcomes: Vec<Outcome>,
-) -> Option<Next> {
+fn finish(conn: &mut Connection, view: &impl NodeView, outcomes: Vec<Outcome>) -> Option<Next> {
     count_out_of_memory(view, &outcomes);
-    connection.end_tracked_writes(view);
-    connection.finish_write(Ok(outcomes), view.leader());
-    connection.done(view)
+    conn.end_tracked_writes(view);
+    conn.finish_write(Ok(outcomes), view.leader());
+    conn.done(view)
 }
 
 /// Ends a write with the outcomes that an entry has decided. The session sends the other commands
 /// again, because it has to fill in the states of their WATCHes.
 #[cold]
 pub(crate) fn hand_back(
-    connection: &mut Connection,
+    conn: &mut Connection,
     view: &impl NodeView,
     mut outcomes: Vec<Outcome>,
     entry: Index,
 ) -> Option<Next> {
     outcomes.truncate(outcomes.iter().take_while(|it| !is_sent_back(it)).count());
     count_out_of_memory(view, &outcomes);
-    if let Some(own) = &mut connection.own_changes {
+    if let Some(own) = &mut conn.own_changes {
         own.push(ChangeSource::Entry(entry));
     }
-    connection.end_tracked_writes(view);
-    connection.finish_prefix(outcomes, view.leader());
-    connection.done(view)
+    conn.end_tracked_writes(view);
+    conn.finish_prefix(outcomes, view.leader());
+    conn.done(view)
 }
 
 /// Counts the commands for which the log had no memory.
@@ -212,7 +201,7 @@ pub(crate) fn count_out_of_memory(view: &impl NodeView, outcomes: &[Outcome]) {
 /// # Errors
 /// The reason why the request cannot be made now. It is certainly not done.
 fn with_undrained(
-    connection: &Connection,
+    conn: &Connection,
     view: &impl NodeView,
     commands: Bytes,
 ) -> Result<Bytes, Unserved> {
@@ -223,7 +212,7 @@ fn with_undrained(
     view.admit_merges(newest, undrained.len())?;
     // A request on the wire has a maximum length. Once the writes have drained, nothing
     // precedes the commands, so trying again helps.
-    if undrained.len() + commands.len() > connection.limits().request_bytes_max {
+    if undrained.len() + commands.len() > conn.limits().request_bytes_max {
         return Err(Rejected::Busy.into());
     }
     undrained.reserve_exact(commands.len());
@@ -235,13 +224,13 @@ fn with_undrained(
 pub(crate) struct StampWait(StampChunks);
 
 impl StampWait {
-    pub fn new(connection: &mut Connection, view: &impl NodeView) -> StampWait {
-        let keep = connection.repeats_keys();
-        let writes = connection.runs.current_mut().take_writes(keep);
-        connection.has_stamped = true;
+    pub fn new(conn: &mut Connection, view: &impl NodeView) -> StampWait {
+        let keep = conn.repeats_keys();
+        let writes = conn.runs.current_mut().take_writes(keep);
+        conn.has_stamped = true;
         view.count(RunKind::Stamp);
-        connection.track(view);
-        StampWait(StampChunks::of_writes(writes, connection.limits().stamp_writes_max))
+        conn.track(view);
+        StampWait(StampChunks::of_writes(writes, conn.limits().stamp_writes_max))
     }
 
     /// Asks for the stamps of the next chunk.
@@ -252,25 +241,25 @@ impl StampWait {
     /// Takes the answer to a chunk.
     pub fn take(
         &mut self,
-        connection: &mut Connection,
+        conn: &mut Connection,
         view: &impl NodeView,
         answer: &ClientAnswer<'_>,
     ) -> Option<Next> {
         let &ClientAnswer::Stamped { existed, by } = answer else {
-            connection.note_unserved(view, answer.unserved());
-            connection.finish_stamp(Err(self.0.broken_off(answer.unserved())), None);
-            return connection.done(view);
+            conn.note_unserved(view, answer.unserved());
+            conn.finish_stamp(Err(self.0.broken_off(answer.unserved())), None);
+            return conn.done(view);
         };
         let Some(existed) = self.0.done(existed.iter().copied()) else { return None };
         // Each eventual write counts as a change. Without a stamper they have gone to another
         // group's log instead. A section may not have changed each key that its run writes.
-        let is_whole_run = connection.run().command_count() == connection.run().len();
-        if by.is_some() && connection.has_tracked_writes() && is_whole_run {
-            connection.own_changes = Some(vec![ChangeSource::Other]);
+        let is_whole_run = conn.run().command_count() == conn.run().len();
+        if by.is_some() && conn.has_tracked_writes() && is_whole_run {
+            conn.own_changes = Some(vec![ChangeSource::Other]);
         }
-        connection.end_tracked_writes(view);
-        connection.finish_stamp(Ok(existed), by);
-        connection.done(view)
+        conn.end_tracked_writes(view);
+        conn.finish_stamp(Ok(existed), by);
+        conn.done(view)
     }
 
     /// The memory of the writes without a stamp, and of the results.

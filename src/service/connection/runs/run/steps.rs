@@ -44,30 +44,36 @@ impl Run {
     }
 
     /// True if a store command may join the scripts.
-    pub(crate) fn takes_as_step(&self, command: &Command<'_>, conn: &ConnState) -> bool {
+    pub(crate) fn takes_as_step(&self, command: &Command<'_>, state: &ConnState) -> bool {
         // Only the driver cuts long work into chunks.
-        self.may_mix(conn) && !command.may_take_long()
+        self.may_mix(state) && !command.may_take_long()
     }
 
-    fn may_mix(&self, conn: &ConnState) -> bool {
+    fn may_mix(&self, state: &ConnState) -> bool {
         let is_alone = self.scripts.watched.is_some() || self.is_unlogged() || self.may_take_long;
-        conn.mixes_scripts()
+        state.mixes_scripts()
             && self.route != Route::ReadLocal
             && !is_alone
             && self.len() < STEPS_MAX
     }
 
     /// Adds a script, whose request has `len` bytes. False if it cannot join.
-    pub fn push_step(&mut self, step: JobStep, route: Route, len: usize, conn: &ConnState) -> bool {
+    pub fn push_step(
+        &mut self,
+        step: JobStep,
+        route: Route,
+        len: usize,
+        state: &ConnState,
+    ) -> bool {
         // MONITOR shows the commands of each script right after its call.
         let is_full = self.scripts.steps.len()
-            >= if conn.node.is_monitored { 1 } else { SCRIPTS_MAX }
+            >= if state.node.is_monitored { 1 } else { SCRIPTS_MAX }
             || self.encoded.len() + self.scripts.bytes + len
-                > conn.server_info.limits.batch_bytes_max;
+                > state.server_info.limits.batch_bytes_max;
         // A changed key of WATCH must not discard other scripts with its transaction.
         let has_only_scripts =
             self.scripts.watched.is_none() && self.scripts.steps.len() == self.len();
-        let joins = self.route == route && (has_only_scripts || self.may_mix(conn));
+        let joins = self.route == route && (has_only_scripts || self.may_mix(state));
         if !self.shapes.is_empty() && (is_full || !joins) {
             return false;
         }
@@ -76,13 +82,13 @@ impl Run {
             self.writes_end = self.len();
         }
         self.scripts.steps.push(step);
-        self.note_steps(route, len, conn);
+        self.note_steps(route, len, state);
         true
     }
 
     /// Notes that the latest script, which is this call of `len` bytes, needs no majority.
-    pub fn note_piggybacked_call(&mut self, call: ScriptCall, len: usize, conn: &ConnState) {
-        self.note_piggybacked(Route::ReadLocal, conn);
+    pub fn note_piggybacked_call(&mut self, call: ScriptCall, len: usize, state: &ConnState) {
+        self.note_piggybacked(Route::ReadLocal, state);
         self.piggybacked.calls.push((self.len() - 1, call));
         self.add_bytes(size_of::<ScriptCall>() + len);
     }
@@ -94,17 +100,17 @@ impl Run {
         watched: Vec<(Key, KeyState)>,
         route: Route,
         len: usize,
-        conn: &ConnState,
+        state: &ConnState,
     ) {
         self.shapes.push(ReplyShape::Exec);
         self.writes_end = usize::from(!steps.iter().all(JobStep::is_read_only));
         self.scripts.steps = steps;
         self.scripts.watched = Some(watched);
-        self.note_steps(route, len, conn);
+        self.note_steps(route, len, state);
     }
 
-    fn note_steps(&mut self, route: Route, len: usize, conn: &ConnState) {
-        self.scripts.tracks_keys |= conn.caching.tracks_reads();
+    fn note_steps(&mut self, route: Route, len: usize, state: &ConnState) {
+        self.scripts.tracks_keys |= state.caching.tracks_reads();
         self.route = route;
         self.scripts.bytes += len;
     }
