@@ -1,17 +1,18 @@
 //! NodeSync is a fault-tolerant replicated key-value store: one binary, N equal nodes, and no async
 //! runtime. This page is the guide to its code.
 //!
-//! **Threads wait, the replica decides, the disk speaks first.** Each dedicated thread waits for
-//! one thing: a client, a peer, a deadline, a disk. One pure value, [`replica::Replica`], makes
-//! every decision and never waits. A node sends no promise of durability before its write-ahead log
+//! **Threads wait, state machines decide, and the disk comes first.** Each dedicated thread waits
+//! for one thing: a client, a peer, a deadline, a disk. The decisions are made by values that never
+//! wait: [`service::Connection`] for a client, [`replica::Replica`] for consensus, and
+//! [`store::Writer`] for the data. A node sends no promise of durability before its write-ahead log
 //! has synced.
 //!
 //! ```text
-//!  client bytes ──▶ protocol::Session ──▶ ┌──────────────────┐ ──▶ wal ──▶ disk
-//!                                         │ service          │
-//!  peer bytes ────▶ wire::FrameReader ──▶ │  one lock around │ ──▶ wire ──▶ peers
-//!                                         │ replica::Replica │
-//!  deadlines ───────────────────────────▶ └──────────────────┘ ──▶ store ──▶ replies
+//!  client bytes ──▶ service::Connection ──▶ ┌──────────────────┐ ──▶ wal ──▶ disk
+//!                                           │ service::Shell   │
+//!  peer bytes ────▶ wire::FrameReader ────▶ │  one lock around │ ──▶ wire ──▶ peers
+//!                                           │ replica::Replica │
+//!  deadlines ─────────────────────────────▶ └──────────────────┘ ──▶ store ──▶ replies
 //! ```
 //!
 //! # The public face
