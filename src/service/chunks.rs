@@ -1,22 +1,24 @@
-//! A long request that goes to the core chunk by chunk, so that other clients get their turn
-//! between two chunks. Each chunk waits for the result of the one before it.
+//! A very long request would block all other clients while the node executes it. So it is sent in
+//! chunks, and other clients get their turn between two chunks. Each chunk waits for the result of
+//! the previous chunk. This file keeps the unsent chunks, and collects the results.
 
 use std::collections::VecDeque;
 use std::mem;
 
 use nodesync_base::types::{Unknown, Unserved, Write};
 
-/// The chunks of one request that remain, and the results of those that are done.
+/// The unsent chunks of one request, and the results of its finished chunks.
 #[derive(Debug)]
 pub(super) struct Chunked<Chunk, Item> {
-    /// It stands apart so that a request of one chunk allocates nothing.
+    /// The next chunk lies outside of `rest`, so that a request of one chunk allocates nothing.
     first: Option<Chunk>,
     rest: VecDeque<Chunk>,
     is_under_way: bool,
     results: Vec<Item>,
 }
 
-/// The eventual writes of one run, and for each stamped one whether it has deleted a key.
+/// Eventual writes that wait for their stamps (versions). The result of a write is true if it has
+/// deleted a key.
 pub(super) type StampChunks = Chunked<Vec<Write>, bool>;
 
 impl<Chunk, Item> Chunked<Chunk, Item> {
@@ -39,7 +41,7 @@ impl<Chunk, Item> Chunked<Chunk, Item> {
         mem::replace(&mut self.first, self.rest.pop_front())
     }
 
-    /// Takes the results of the chunk under way. Returns all results after the last chunk.
+    /// Takes the results of the chunk in flight. Returns all results after the last chunk.
     pub fn done(&mut self, results: impl IntoIterator<Item = Item>) -> Option<Vec<Item>> {
         self.is_under_way = false;
         self.results.extend(results);
@@ -59,7 +61,7 @@ impl<Chunk, Item> Chunked<Chunk, Item> {
 }
 
 impl StampChunks {
-    /// Cuts eventual writes, so that a command with a million keys does not block the core's lock.
+    /// Cuts eventual writes into chunks, so that a million keys do not block the core's lock.
     pub fn of_writes(writes: Vec<Write>, writes_max: usize) -> StampChunks {
         if writes.len() <= writes_max {
             return Chunked::new([writes]);

@@ -1,7 +1,9 @@
-//! [`NodeView`]: the node as the drivers of clients see it, with one trait for each job.
+//! A connection needs the node's clock, store and queues, but must run unchanged in the server, the
+//! simulator and the tests. So it sees the node only through [`NodeView`], which consists of one
+//! trait for each job. A view belongs to one client: "the client" below is that one.
 //!
-//! No method has a default. So a new one makes the server, the simulator and the tests each say
-//! what they do. The simulator's omissions stand in `sim/node/left_out.rs`.
+//! Only the two methods for pushes have a default. So a new method makes the server, the simulator
+//! and the tests each say what they do. `sim/node/left_out.rs` lists the simulator's omissions.
 
 use std::fmt;
 use std::sync::Arc;
@@ -38,7 +40,7 @@ pub struct AwaitedEntry {
 /// clients of all nodes wait while such a proposal is applied.
 pub const WORK_PERMITS_MAX: usize = 1;
 
-/// What a launched run needs from the node.
+/// What a launched run (a batch of pipelined commands) needs from the node.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum RunKind {
     /// A proposal: the run has a write, or must be ordered by the log.
@@ -46,15 +48,15 @@ pub enum RunKind {
     Write,
     /// A ReadIndex (thesis §6.4), after which its reads are linearizable.
     Read,
-    /// Versions for its eventual blind writes: SET without options, MSET, DEL, UNLINK.
+    /// Versions for the run's eventual blind writes: SET without options, MSET, DEL, UNLINK.
     Stamp,
-    /// Nothing: its eventual reads see the node's own state.
+    /// Nothing: the run's eventual reads see the node's own state.
     LocalRead,
     /// A job at the node's thread for scripts.
     Script,
 }
 
-/// A permit to propose work that blocks the log for a while. It lasts until it is dropped.
+/// A permit to propose slow commands, which block the log for a while. Dropping it returns it.
 pub type WorkPermit = Arc<dyn fmt::Debug + Send + Sync>;
 
 /// An event of the node that a client waits for.
@@ -67,11 +69,12 @@ pub enum Signal {
     /// Another client has given back its [`WorkPermit`].
     Permit,
     /// The node has applied entries, or has learned of a new leader, a new feature level or the
-    /// index that it must reach after its start. MEMBER and the clients of a loading node wait so.
+    /// index that it must reach after its start. MEMBER and the clients of a loading node wait for
+    /// this.
     Progress,
 }
 
-/// The node as a driver sees it. A type that implements all of these traits is one.
+/// The node as a connection sees it. Each type with all of these traits implements `NodeView`.
 pub trait NodeView:
     NodeState
     + StoreReads
@@ -102,23 +105,23 @@ impl<T> NodeView for T where
 
 /// The clocks of the node, and its state in the cluster.
 pub trait NodeState {
-    /// The present moment.
+    /// The present time on the monotonic clock.
     fn now(&self) -> Now;
 
     /// The time on this node's wall clock when the client's turn began.
     fn clock(&self) -> UnixTime;
 
-    /// The moment at which the client's turn began. All input that the client executes now had
-    /// arrived by then.
+    /// The time at which the client's turn began. All input that the client executes in this turn
+    /// had arrived by then.
     fn turn(&self) -> Now;
 
-    /// The node that leads, if one is known.
+    /// The leader, if one is known.
     fn leader(&self) -> Option<NodeId>;
 
     /// The id of the cluster, once the node knows its founding.
     fn cluster_id(&self) -> Option<u64>;
 
-    /// The replica's state at this moment.
+    /// The present state of the node's Raft replica.
     fn status(&self) -> Status;
 
     /// The cluster's feature level.
@@ -131,23 +134,25 @@ pub trait NodeState {
     fn awaits_level(&self) -> bool;
 
     /// The index that the store must reach before this node knows the state of its cluster: see
-    /// [`Replica::awaited`](nodesync_raft::replica::Replica::awaited). `None` once it has.
+    /// [`Replica::awaited`](nodesync_raft::replica::Replica::awaited). `None` once the store has
+    /// reached it.
     fn awaited(&self) -> Option<Index>;
 
-    /// Checks that undrained writes may enter the log: see
+    /// Checks that undrained eventual writes, which the log lacks so far, may enter the log: see
     /// [`Shell::admit_merges`](super::Shell::admit_merges).
     ///
     /// # Errors
-    /// The reason why they may not travel into the log now.
+    /// The reason why the writes may not enter the log now.
     fn admit_merges(&self, newest: Version, len: usize) -> Result<(), Rejected>;
 
-    /// True once the node is asked to stop. That ends all waits.
+    /// True once the node is asked to stop, which ends all waits.
     fn is_stopping(&self) -> bool;
 }
 
 /// Reads of the node's store.
 pub trait StoreReads {
-    /// Executes a read on the store as of the last applied entry. `clock` is this node's.
+    /// Executes a read on the store as of the last applied entry. `clock` is this node's wall
+    /// clock.
     fn read(&self, command: &Command<'_>, clock: UnixTime) -> Outcome;
 
     /// Executes a read on the store with this node's undrained eventual writes on top.
@@ -159,15 +164,16 @@ pub trait StoreReads {
     /// Hands a job to a reader thread. The node wakes the client once the job has ended.
     fn submit_read(&self, job: ReaderJob);
 
-    /// The undrained eventual writes to the keys of these encoded commands, themselves encoded as
-    /// commands, and their highest version.
+    /// The undrained eventual writes to the keys of these encoded commands. Returns the writes as
+    /// encoded commands, and their highest version.
     fn undrained(&self, commands: &[u8]) -> (Vec<u8>, Version);
 
     /// The latest changes of keys. `None` if the node does not keep them: see
     /// [`Feed::page`](super::Feed::page).
     fn changes(&self, since: Option<Index>, count: usize) -> Option<Result<FeedPage, Compacted>>;
 
-    /// Those changes for a replica of Redis: see [`Feed::replica_page`](super::Feed::replica_page).
+    /// The latest changes for a Redis replica: see
+    /// [`Feed::replica_page`](super::Feed::replica_page).
     fn replica_changes(
         &self,
         since: Option<Index>,
@@ -175,29 +181,29 @@ pub trait StoreReads {
     ) -> Option<Result<FeedPage, Compacted>>;
 }
 
-/// Commands that the node executes for the client: questions, subscriptions, scripts, queries.
+/// Commands that the node executes for the client: node requests, subscriptions, scripts, queries.
 pub trait NodeCommands {
-    /// Answers a question about the node. The driver itself answers WAIT, CHANGES and `Listen`.
+    /// Answers a request to the node. The connection itself answers WAIT, CHANGES and `Listen`.
     fn answer(&self, profile: &Profile, question: &NodeRequest) -> Reply;
 
     /// Changes the subscriptions of the client. Calls `say` for each message that was published to
-    /// it before the change.
+    /// the client before the change.
     fn listen(&self, listening: &SubscriptionChange, say: &mut dyn FnMut(&Push));
 
     /// Calls a function with the node's list of the replicas that have sent PSYNC.
     fn redis_replicas<T>(&self, act: impl FnOnce(&mut RedisReplicas) -> T) -> T;
 
-    /// Hands the client's job to the node's [`Scripts`](super::Scripts). The node wakes the client
-    /// once the job has ended.
+    /// Hands the client's job to the node's thread for scripts. The node wakes the client once the
+    /// job has ended.
     fn submit(&self, job: Job);
 
-    /// Takes the end of the client's oldest job, if it has come.
+    /// Takes the result of the client's oldest script job, if that job has ended.
     fn job_end(&self) -> Option<JobEnd>;
 
-    /// Hands a job to a thread of search. The node wakes the client once the job has ended.
+    /// Hands a job to a search thread. The node wakes the client once the job has ended.
     fn search(&self, job: SearchJob);
 
-    /// Takes the end of that job, if it has come.
+    /// Takes the result of the client's search job, if that job has ended.
     fn search_end(&self) -> Option<SearchEnd>;
 }
 
@@ -206,8 +212,8 @@ pub trait BlockingPops {
     /// True if clients are blocked on any of these keys.
     fn has_blocked_clients(&self, keys: &[Key]) -> bool;
 
-    /// Adds the client to the queues of its keys. The node wakes it once it is served. With
-    /// `must_ask` the client has not looked at them itself.
+    /// Adds the client to the queues of its keys. The node wakes the client once it is served. With
+    /// `must_ask` the client has not tried to pop from the keys itself.
     fn block_on_keys(&self, pop: &Arc<BlockingPop>, must_ask: bool) -> BlockedId;
 
     /// The state of the client's pop: see [`WaitingPops::state`](super::WaitingPops::state).
@@ -219,14 +225,14 @@ pub trait BlockingPops {
 
 /// Waits for a [`Signal`], and their end by CLIENT UNBLOCK.
 pub trait WakeUps {
-    /// Lets the next such event wake the client. Call it before each look at the state that the
-    /// client waits for: an event after the look must not be missed.
+    /// Lets the next event of this kind wake the client. Call it before each check of the awaited
+    /// state, so that no event after the check is missed.
     fn wake_at(&self, signal: &Signal);
 
-    /// Wakes the client, for its place in the queue of the working memory.
+    /// A waker of the client, for its place in the queue for working memory.
     fn waker(&self) -> Waker;
 
-    /// The client no longer waits for an event.
+    /// Notes that the client no longer waits for an event.
     fn end_wait(&self);
 
     /// How CLIENT UNBLOCK has ended the client's wait, if it has.
@@ -235,11 +241,11 @@ pub trait WakeUps {
 
 /// The limits of the node that hold back or refuse a command before it is proposed.
 pub trait Throttling {
-    /// A permit for long work. `None` while other clients have all [`WORK_PERMITS_MAX`] of them:
-    /// then [`Signal::Permit`] follows.
+    /// A permit to propose slow commands. `None` while other clients hold all [`WORK_PERMITS_MAX`]
+    /// permits: [`Signal::Permit`] follows when one is returned.
     fn work_permit(&self) -> Option<WorkPermit>;
 
-    /// True if a client that holds this much memory may take more, for runs that it sends ahead.
+    /// True if a client that holds this much memory may send further runs before its replies.
     fn may_overlap_more(&self, own_bytes: usize) -> bool;
 
     /// The refusal of commands that add data, while memory or disk space is missing.
@@ -248,8 +254,8 @@ pub trait Throttling {
 
 /// MEMBER, MIGRATE, CLIENT PAUSE and CLIENT KILL.
 pub trait Administration {
-    /// Works on a change of the members. Returns the reply once the change is made or has failed;
-    /// until then, ask again after each [`Signal::Progress`].
+    /// Continues a change of the members. Returns the reply once the change is made or has failed.
+    /// Until then, call again after each [`Signal::Progress`].
     fn change_members(&self, change: &MemberChange) -> Option<Reply>;
 
     /// Begins MIGRATE at the first call, and returns its reply once it has ended. The node wakes
@@ -267,14 +273,14 @@ pub trait Administration {
     /// requests are still unread.
     fn has_hung_up(&self) -> bool;
 
-    /// True if the node has just lost its majority and the client may use Sentinel. It then gets a
-    /// closed connection instead of CLUSTERDOWN.
+    /// True if the node has just lost its majority and the client may use Sentinel. The client then
+    /// gets a closed connection instead of CLUSTERDOWN.
     fn must_rediscover(&self, profile: &Profile) -> bool;
 }
 
 /// Client-side caching: CLIENT TRACKING.
 pub trait KeyTracking {
-    /// Registers the keys of a run that the client, which tracks keys, is about to execute.
+    /// Registers the keys of a run that the tracking client is about to execute.
     fn track(&self, run: &RunKeys);
 
     /// Ends a tracked run with writes, whose outcomes the client has: see
@@ -289,7 +295,7 @@ pub trait KeyTracking {
         0
     }
 
-    /// Passes those messages to a function, in order, until it refuses one.
+    /// Passes the waiting messages to a function, in order, until the function refuses one.
     fn take_pushes(&self, _: &mut dyn FnMut(&Push) -> bool) {}
 }
 
@@ -298,13 +304,14 @@ pub trait Monitoring {
     /// True while a client uses MONITOR.
     fn is_monitored(&self) -> bool;
 
-    /// True from HOTKEYS START to the end of that count.
+    /// True from HOTKEYS START until the counting ends.
     fn counts_keys(&self) -> bool;
 
     /// Counts a run for INFO. Script jobs are counted where they run.
     fn count(&self, kind: RunKind);
 
-    /// Counts answered commands. `awaited`: the entry that the latest of them have waited for.
+    /// Counts answered commands. `awaited` is the log entry that the latest of them have waited
+    /// for.
     fn count_answered(
         &self,
         profile: &Profile,
@@ -312,7 +319,7 @@ pub trait Monitoring {
         awaited: Option<AwaitedEntry>,
     );
 
-    /// The client has no more requests, and this profile.
+    /// Notes that the client has no more requests, and publishes its profile.
     fn rest(&self, profile: &Profile);
 
     /// Counts commands that were refused because memory was full.
@@ -327,7 +334,7 @@ pub trait Prefetching {
     /// Prefetches the memory of the keys of these encoded reads, which are about to be executed.
     fn prefetch(&self, commands: &[u8]);
 
-    /// True if so many clients share this turn that their keys are worth a common prefetch.
+    /// True if enough clients share this turn to prefetch their keys together.
     fn is_in_crowd(&self) -> bool;
 }
 
@@ -337,8 +344,8 @@ pub(crate) fn has_groups(view: &impl NodeView) -> bool {
     view.store().layout_revision() > 0
 }
 
-/// True if the feature level may be higher in a moment: a new or restored cluster is about to raise
-/// it, and a node that still loads the log may find a higher one there.
+/// True if the feature level may rise in a moment. A new or restored cluster is about to raise it,
+/// and a node that still loads the log may find a higher level there.
 #[inline]
 pub(crate) fn is_level_awaited(view: &impl NodeView) -> bool {
     view.level() < Level::NEWEST && (view.awaited().is_some() || view.awaits_level())

@@ -1,5 +1,6 @@
-//! Writes that are proposed in chunks. The store applies one entry after the other, and every
-//! client waits for the entries before its own.
+//! The store applies one log entry after the other, so a slow entry delays every client of every
+//! node. A slow batch of pipelined commands (a *run*) is therefore proposed in chunks, each an
+//! entry of its own. *Work* is the estimated cost of a command, roughly in bytes that it reads.
 //!
 //! - **Long work.** BITOP, LCS, SORT and ZUNIONSTORE read long values, and FLUSHALL visits the
 //!   whole store, so a pipeline of a few kilobytes can ask for minutes of work. One entry holds at
@@ -7,10 +8,10 @@
 //!   ([`Throttling::work_permit`](super::Throttling::work_permit)). A run without a write
 //!   executes on the client's thread, which turns to other clients after the same amount of work.
 //! - **A long DEL.** Half a million deletions would block all clients of all nodes for a second.
-//!   Each chunk of them is atomic, and other commands may run between two chunks.
+//!   Each chunk of keys is atomic, and other commands may run between two chunks.
 //!
-//! No other command is cut, and no transaction. If one is certain to block the cluster for seconds,
-//! it is refused ([`COMMAND_WORK_MAX`]).
+//! No other command is cut, and no transaction. A command or transaction that is certain to block
+//! the cluster for seconds is refused ([`COMMAND_WORK_MAX`]).
 
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -56,10 +57,11 @@ pub fn work_done(command: &Command<'_>, outcome: &Outcome, estimated: u64) -> u6
     }
 }
 
-/// The most work of each of these commands, or the refusal of one that is too much work.
+/// An upper bound of each command's work, or the refusal of a command that is too much work.
 fn work_of_each(commands: &[Command<'_>], sizes: impl Sizes) -> Vec<Result<u64, Failure>> {
     let mut worst_case = Estimate::new(&sizes);
-    let mut works: Vec<_> = commands.iter().map(|it| Ok(worst_case.next(it).work)).collect();
+    let mut works: Vec<_> =
+        commands.iter().map(|command| Ok(worst_case.next(command).work)).collect();
     // The worst case may be far off: 32 unions of two sets into each other double the bound each
     // time, and LREM mostly finds its element at once. So only the best case refuses a command.
     if works.iter().flatten().any(|work| *work > COMMAND_WORK_MAX) {
@@ -74,11 +76,11 @@ fn work_of_each(commands: &[Command<'_>], sizes: impl Sizes) -> Vec<Result<u64, 
     works
 }
 
-/// The commands of another group's request that are too much work. That group has had to guess the
-/// sizes of their keys.
+/// The commands in another group's request that are too much work. The other group could only guess
+/// the sizes of their keys.
 ///
 /// Another member may have proposed a copy of the request already, so only the log can say that a
-/// command is not done. Each of them therefore becomes a transaction whose WATCH never holds.
+/// command is not done. Each such command therefore becomes a transaction whose WATCH always fails.
 #[derive(Debug, Default)]
 pub struct Withheld {
     /// The positions of their outcomes.
@@ -114,7 +116,7 @@ impl Withheld {
         (proposed.into(), Withheld { positions })
     }
 
-    /// Puts the reason into the outcomes of the request.
+    /// Replaces the outcome of each withheld command by its error.
     pub fn explain(&self, outcomes: &mut [Outcome]) {
         for position in &self.positions {
             if let Some(outcome @ Outcome::Nil) = outcomes.get_mut(*position) {
@@ -124,7 +126,7 @@ impl Withheld {
     }
 }
 
-/// A part of a run.
+/// A part of a run, which is one log entry or one refused command.
 #[derive(Debug)]
 enum Chunk {
     /// Encoded commands to propose, and the number of their outcomes.
@@ -139,14 +141,14 @@ pub(super) struct WriteChunks {
     chunks: Chunked<Chunk, Outcome>,
     /// The encoded commands of the latest chunk.
     sent: Bytes,
-    /// The number of outcomes of the chunk under way.
+    /// The number of outcomes of the chunk in flight.
     count: usize,
     /// True if the chunks are those of one DEL, so that their outcomes add up.
     is_del: bool,
     /// The memory that the outcomes of later chunks may take.
     reply_budget: ReplyBudget,
     memory: Arc<WorkingMemory>,
-    /// The permit for the chunk under way, if that is long.
+    /// The permit for the chunk in flight, if that chunk is long.
     pub permit: Option<WorkPermit>,
     /// The time since which the next chunk has waited for a permit.
     pub waits_since: Option<Now>,
@@ -168,9 +170,11 @@ impl WriteChunks {
         }
     }
 
-    /// Cuts a batch by its work. One chunk is enough for little work, and for a batch that cannot
-    /// be decoded: the apply thread reports that. `has_undrained`: this node shows eventual writes
-    /// that the log lacks, which a SWAPDB would leave behind.
+    /// Cuts a batch by its work. A batch of little work stays one chunk. So does a batch that
+    /// cannot be decoded, which the apply thread reports.
+    ///
+    /// With `has_undrained` this node shows eventual writes that the log lacks. SWAPDB is refused
+    /// then, because it would leave those writes behind.
     pub fn by_work(
         commands: &Bytes,
         sizes: impl Sizes,
@@ -218,9 +222,9 @@ impl WriteChunks {
         WriteChunks::new(chunks, false, memory)
     }
 
-    /// Cuts a batch by its keys, if it is one DEL of very many.
+    /// Cuts a batch by its keys, if it is a single DEL of very many keys.
     pub fn of_del(commands: &[u8]) -> Option<WriteChunks> {
-        // Every write passes here. A short one cannot name enough keys, and needs no decoding.
+        // Every write passes here. A short write cannot name enough keys, so skip its decoding.
         if commands.len() <= DEL_KEYS_MAX {
             return None;
         }
@@ -251,7 +255,7 @@ impl WriteChunks {
         matches!(self.chunks.peek(), Some(Chunk::Propose { is_long: true, .. }))
     }
 
-    /// The next chunk to propose, unless one is under way.
+    /// The next chunk to propose, unless a chunk is in flight.
     pub fn send(&mut self) -> Option<Bytes> {
         let Chunk::Propose { commands, count, .. } = self.chunks.send()? else { return None };
         self.sent = commands.clone();
@@ -259,12 +263,12 @@ impl WriteChunks {
         Some(commands)
     }
 
-    /// The number of outcomes of the chunk under way.
+    /// The number of outcomes of the chunk in flight.
     pub fn commands_under_way(&self) -> usize {
         self.count
     }
 
-    /// Takes the outcomes of the chunk under way, or none before the first chunk. Returns the
+    /// Takes the outcomes of the chunk in flight, or none before the first chunk. Returns the
     /// outcomes of the whole run after the last chunk.
     pub fn done(&mut self, outcomes: Vec<Outcome>) -> Option<Vec<Outcome>> {
         self.count = 0;
@@ -274,32 +278,31 @@ impl WriteChunks {
         {
             return Some(vec![Outcome::Failed(Failure::Unserved(self.broken_off(*unserved)))]);
         }
-        let mut all = self
-            .chunks
-            .done(outcomes.into_iter().map(|it| self.reply_budget.take(it, &self.memory)));
+        let within_budget = |outcome| self.reply_budget.take(outcome, &self.memory);
+        let mut all = self.chunks.done(outcomes.into_iter().map(within_budget));
         while let Some(&Chunk::Refuse(failure)) = self.chunks.peek() {
             self.chunks.send();
             all = self.chunks.done([Outcome::Failed(failure)]);
         }
         if self.is_del {
-            let deleted = |it| if let Outcome::Integer(count) = it { count } else { 0 };
+            let deleted = |outcome| if let Outcome::Integer(count) = outcome { count } else { 0 };
             return Some(vec![Outcome::Integer(all?.into_iter().map(deleted).sum())]);
         }
         all
     }
 
-    /// The number of outcomes before the chunk under way.
+    /// The number of outcomes before the chunk in flight.
     pub fn commands_done(&self) -> usize {
         self.chunks.result_count()
     }
 
-    /// The encoded commands of the chunk under way.
+    /// The encoded commands of the chunk in flight.
     pub fn sent(&self) -> &[u8] {
         &self.sent
     }
 
     /// Ends a run of which a chunk was not served. Earlier commands keep their outcomes. `None` if
-    /// there are none, or if the run is one DEL.
+    /// no command has an outcome yet, or if the run is one DEL.
     pub fn fail_rest(&mut self, mut unserved: Unserved) -> Option<Vec<Outcome>> {
         if self.is_del || self.commands_done() == 0 {
             return None;
@@ -317,7 +320,7 @@ impl WriteChunks {
         }
     }
 
-    /// [`Chunked::broken_off`].
+    /// The reason for the client if a chunk was not served. Earlier chunks stay done.
     pub fn broken_off(&self, unserved: Unserved) -> Unserved {
         self.chunks.broken_off(unserved)
     }
@@ -497,7 +500,7 @@ mod tests {
     }
 
     #[test]
-    fn a_question_costs_the_part_of_the_value_that_it_reads() {
+    fn a_read_costs_the_part_of_the_value_that_it_reads() {
         let key = b"long";
         let made = |command: Command<'_>, outcome| {
             work_done(&command, &outcome, nodesync_store::read_work(&command, OneLong))

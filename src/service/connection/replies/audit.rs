@@ -1,6 +1,6 @@
-//! The part of a session that finds the results of its commands for the audit log.
-//!
-//! An audited request waits for all earlier replies. So the next reply is its own.
+//! The audit log records each audited command with its result, which is known only at the reply. So
+//! an audited request waits for all earlier replies. The next reply is then its own, and completes
+//! its events.
 
 use nodesync_commands::table::{Args, Reply};
 use nodesync_protocol::command::{CommandSpec, call_event};
@@ -14,7 +14,8 @@ use crate::connection::transaction::Transaction;
 pub(crate) struct AuditedRequest(Vec<(usize, AuditEvent)>);
 
 impl AuditedRequest {
-    /// Takes the first request in the input, perhaps not for the first time. False if it must wait.
+    /// Keeps the events of the first request in the input. False if the request must wait for
+    /// earlier replies. The same request may come here again after a wait.
     #[cold]
     pub fn begin(
         &mut self,
@@ -57,7 +58,7 @@ impl AuditedRequest {
 }
 
 impl Drop for AuditedRequest {
-    /// A client must not escape the log by leaving before its reply.
+    /// A client must not escape the audit log by leaving before its reply.
     fn drop(&mut self) {
         self.0.drain(..).for_each(|(_, event)| event.record());
     }

@@ -1,5 +1,7 @@
-//! The end of a session's work: the outcomes of the store and the answers of the node become
-//! replies.
+//! A connection waits for its oldest run (a batch of pipelined commands), or for a request to the
+//! node. These methods end that wait: the outcomes, the node's answer or an error become replies,
+//! and the connection becomes idle. An eventual command that was only *piggybacked* on a refused
+//! write gets no error, and is sent again by itself.
 
 use nodesync_base::types::{Failure, NodeId, Outcome, Rejected, Unserved};
 use nodesync_commands::table::Reply;
@@ -13,9 +15,9 @@ use crate::connection::runs::run::Run;
 use crate::connection::{AnswerUse, Connection};
 
 impl Connection {
-    /// Ends a run of eventual writes. `result` says for each write whether it has
-    /// deleted a key that existed. If the writes were not stamped, the reason becomes the reply to
-    /// each command. `stamper` is the node that stamped them, if known.
+    /// Ends a run of eventual writes. `result` says for each write whether it has deleted an
+    /// existing key. If the writes were not stamped, the reason becomes the reply to each command.
+    /// `stamper` is the node that stamped them, if known.
     pub(crate) fn finish_stamp(
         &mut self,
         result: Result<Vec<bool>, Unserved>,
@@ -63,7 +65,7 @@ impl Connection {
         true
     }
 
-    /// Finishes a [`NodeRequest::Pop`](nodesync_protocol::NodeRequest::Pop).
+    /// Finishes a [`NodeRequest::Pop`](nodesync_protocol::NodeRequest::Pop) with its outcome.
     pub(crate) fn finish_pop(&mut self, popped: Result<Outcome, Unserved>) {
         let AnswerUse::Reply(shape) = self.answer_use else { unreachable!("a pop is no check") };
         let reply = popped.map(|outcome| self.limits().reply(shape, outcome));
@@ -91,7 +93,8 @@ impl Connection {
             && let Some(&Outcome::Failed(Failure::Unserved(why))) = outcomes.last()
             && (self.runs.launched_ahead() == 0 || why == Rejected::NoQuorum.into())
         {
-            // A retry reports a lost majority in the outcomes. Piggybacked commands are served.
+            // A retry reports a lost majority in the last outcomes. Turn them into a refusal, which
+            // spares the piggybacked commands.
             let refused = Outcome::Failed(Failure::Unserved(why));
             while outcomes.pop_if(|outcome| *outcome == refused).is_some() {
                 end -= 1;
@@ -103,7 +106,7 @@ impl Connection {
         self.take_results(WriteResults { end, outcomes, replies, by });
     }
 
-    /// Ends the work with the results of its writes.
+    /// Ends the wait of the oldest run, and writes the replies for these results.
     pub(crate) fn take_results(&mut self, results: WriteResults) {
         self.long.release();
         self.become_idle();
@@ -115,14 +118,14 @@ impl Connection {
         );
     }
 
-    /// Ends work that is not done, and answers its commands with this error.
+    /// Ends the wait of a run that has not executed, and answers its commands with this error.
     pub(crate) fn refuse_with(&mut self, reply: Reply) {
         self.runs.current_mut().refuse(reply, 0);
         self.take_results(WriteResults::default());
     }
 }
 
-/// Lets the reason why the work was not served answer its commands.
+/// Lets the reason why the oldest run was not served answer its launched commands.
 #[cold]
 fn refuse(runs: &mut RunQueue, unserved: Unserved, state: &ConnState) {
     let awaited = match unserved {

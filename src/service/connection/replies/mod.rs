@@ -1,4 +1,10 @@
-//! The replies of a connection: their order, their statistics, and what holds them up.
+//! Replies must leave in the order of the requests, even if the client reads slowly, or if a reply
+//! first needs an answer of the node. The [`Responder`] turns the results of the oldest run (a
+//! batch of pipelined commands) into replies, counts them, and keeps the results that must wait.
+//!
+//! `finish` and `reads` take the results, and `results` orders them. `writer` encodes the replies.
+//! `pushes` places messages among them, `remote` takes replies that are encoded elsewhere, and
+//! `audit` records them.
 
 mod audit;
 mod finish;
@@ -26,31 +32,31 @@ use crate::connection::transaction::exec_reply::ExecReply;
 
 /// Writes the replies of a connection, in the order of its requests.
 ///
-/// Two things hold up the next reply: a full output, and a question to the node. The responder then
-/// keeps the results that it has got, and continues with them later.
+/// Two things hold up the next reply: a full output, and a request to the node. The responder then
+/// keeps its results, and continues with them later.
 ///
-/// Invariant: while a reply waits for the answer to a question, no later reply is written. So there
-/// is at most one question.
+/// Invariant: while a reply waits for the node's answer, no later reply is written. So there is at
+/// most one request to the node.
 pub struct Responder {
     writer: ReplyWriter,
     audited: AuditedRequest,
-    /// The results of writes whose replies wait for space in the output, or for `question`.
+    /// The results of writes whose replies wait for space in the output, or for the node.
     unreplied: Option<WriteResults>,
-    /// The question whose answer the next reply needs, until the driver takes it.
+    /// The request to the node whose answer the next reply needs, until the connection submits it.
     question: Option<(NodeRequest, ReplyShape)>,
-    /// The transaction that has asked the latest question, until the answer comes.
+    /// The transaction that has made the latest request to the node, until the answer comes.
     asking: Option<Box<ExecReply>>,
     /// True if the output must be sent once no reply waits, before the next request is taken.
     owes_flush: bool,
 }
 
-/// The outcomes of writes.
+/// The results of a write batch or a script job.
 #[derive(Default)]
 pub(crate) struct WriteResults {
-    /// The position in the run after the last command that they answer.
+    /// The position in the run after the last command that has a result here.
     pub end: usize,
     pub outcomes: std::vec::IntoIter<Outcome>,
-    /// Scripts have replies instead.
+    /// Scripts have replies instead of outcomes.
     pub replies: std::vec::IntoIter<Reply>,
     /// The leader, or for eventual writes the node that has stamped them.
     pub by: Option<NodeId>,
@@ -70,7 +76,6 @@ impl Responder {
         }
     }
 
-    /// The state of the output.
     #[inline]
     pub(crate) fn writer(&self) -> &ReplyWriter {
         &self.writer
@@ -100,19 +105,20 @@ impl Responder {
         self.writer.is_within_reply() || self.unreplied.is_some()
     }
 
-    /// True if it holds no output, no result and no question.
+    /// True if the responder holds no output, no result and no request to the node.
     pub(crate) fn is_idle(&self) -> bool {
         let is_asking = self.question.is_some() || self.asking.is_some();
         let has_output = self.writer.new_len() > 0 || self.writer.has_unread();
         !is_asking && !has_output && !self.has_waiting_replies() && self.audited.is_empty()
     }
 
-    /// Keeps the working memory of the latest reply until that is written.
+    /// Keeps the working memory of the latest reply until the reply is written.
     pub fn hold(&mut self, reserved: Reserved) {
         self.writer.hold(reserved);
     }
 
-    /// Takes that memory. The next command may need it too, so a flush must precede that command.
+    /// Takes the working memory of the latest reply. The next command may need the same memory, so
+    /// a flush must precede that command.
     pub(crate) fn take_memory(&mut self, state: &mut ConnState) -> Reserved {
         let reserved = self.writer.take_reserved();
         self.note_part(0, state);
@@ -120,21 +126,22 @@ impl Responder {
         reserved
     }
 
-    /// Its memory, without the values that it shares with the store.
+    /// The responder's memory, without the values that it shares with the store.
     #[inline]
     pub(crate) fn own_bytes(&self) -> usize {
         let outcomes = self.unreplied.as_ref().map_or(&[][..], |held| held.outcomes.as_slice());
         self.writer.own_bytes() + size_of_val(outcomes)
     }
 
-    /// Increases whenever the replies begin to share values with the store. While it stays the
-    /// same, the shared values can only become fewer, so the node need not visit them again.
+    /// Increases whenever the replies begin to share values with the store. While the revision
+    /// stays the same, no shared value is added, so the node need not visit the values again.
     #[inline]
     pub fn held_revision(&self) -> u64 {
         self.writer.held_revision()
     }
 
-    /// Calls a function for each of those values. The store may have replaced them since.
+    /// Visits each value that the replies share with the store. The store may have replaced it
+    /// since.
     pub fn for_each_held(&self, mut visit: impl FnMut(&Value)) {
         self.writer.for_each_share(&mut visit);
         let Some(WriteResults { outcomes, replies, .. }) = &self.unreplied else { return };
@@ -143,10 +150,10 @@ impl Responder {
     }
 }
 
-/// Single replies, and the questions that they need.
+/// Single replies, and their requests to the node.
 impl Responder {
-    /// Keeps the audit events of a request until its reply. False if it must wait for the replies
-    /// that the session owes.
+    /// Keeps the audit events of a request until its reply. False if the request must first wait
+    /// for the replies to earlier requests.
     pub(crate) fn audit(
         &mut self,
         spec: &CommandSpec,
@@ -161,8 +168,8 @@ impl Responder {
     /// Writes the reply to the next call, and counts it.
     pub(crate) fn put(&mut self, shape: ReplyShape, mut reply: Reply, state: &mut ConnState) {
         let error = match reply {
-            // The most frequent replies need no look. An audited request gets one of these only for
-            // a question or a transaction, and those callers have finished it.
+            // The most frequent replies skip the audit. An audited request gets such a reply only
+            // from the node or from a transaction, and `put_audited` has recorded it then.
             Reply::Bulk(_) | Reply::Array(_) | Reply::Null => None,
             Reply::Integer(_) => {
                 self.audited.finish(&reply);
@@ -199,7 +206,7 @@ impl Responder {
         self.put(shape, reply, state);
     }
 
-    /// Writes a reply, or keeps the question whose answer it needs.
+    /// Writes a reply, or keeps the request to the node whose answer the reply needs.
     fn respond(&mut self, response: HandlerResponse, state: &mut ConnState) {
         debug_assert!(self.question.is_none(), "an earlier reply waits for its answer");
         match response {
@@ -214,13 +221,13 @@ impl Responder {
         !self.writer.is_full() && self.question.is_none()
     }
 
-    /// True if the next reply needs a question that the driver has not got yet.
+    /// True if the next reply needs a request to the node that is not submitted yet.
     #[inline]
     pub(crate) fn has_question(&self) -> bool {
         self.question.is_some()
     }
 
-    /// Takes that question, with the shape of its reply.
+    /// Takes the unsubmitted request to the node, with the shape of its reply.
     pub(crate) fn take_question(&mut self) -> Option<(NodeRequest, ReplyShape)> {
         self.question.take()
     }
@@ -236,7 +243,7 @@ impl Responder {
         self.asking = Some(reply);
     }
 
-    /// Takes the node's answer to the latest question. Outside of a transaction it is the reply.
+    /// Takes the node's answer. Outside of a transaction the answer is the reply.
     pub(crate) fn take_answer(&mut self, shape: ReplyShape, answer: Reply, state: &mut ConnState) {
         let Some(mut reply) = self.asking.take() else {
             return self.put_audited(shape, answer, state);
@@ -246,7 +253,7 @@ impl Responder {
         self.continue_exec(*reply, response, state);
     }
 
-    /// Writes the reply to EXEC, or keeps a question that must be answered first.
+    /// Writes the reply to EXEC, or keeps a request that the node must answer first.
     fn reply_to_exec(&mut self, mut reply: ExecReply, outcome: Outcome, state: &mut ConnState) {
         let response = reply.finish(outcome, state);
         self.continue_exec(reply, response, state);
@@ -271,7 +278,8 @@ impl Responder {
     }
 }
 
-/// Bytes that are no reply, and the windows of replies that others write.
+/// Messages, and the *windows* (parts) of long replies that another node or a reader thread
+/// encodes.
 impl Responder {
     /// Writes bytes that are no reply, during a request to the node.
     pub fn put_raw(&mut self, bytes: &[u8]) {
@@ -291,7 +299,7 @@ impl Responder {
         }
     }
 
-    /// Lets a flush follow the replies that wait, if there are any.
+    /// Demands a flush after the waiting replies, if there are any.
     pub(crate) fn flush_after_waiting_replies(&mut self) {
         self.owes_flush |= self.has_waiting_replies();
     }
@@ -302,12 +310,12 @@ impl Responder {
         self.note_part(window.map_or(0, <[u8]>::len), state);
     }
 
-    /// Lends out the cold reply whose next window is due.
+    /// Lends out the reply from disk whose next window is due.
     pub(crate) fn take_cold(&mut self) -> Option<Box<ColdReply>> {
         self.writer.take_cold()
     }
 
-    /// Takes that reply back, and writes its window.
+    /// Takes back the reply that [`Responder::take_cold`] has lent out, and writes its window.
     pub(crate) fn return_cold(&mut self, mut reply: Box<ColdReply>, state: &mut ConnState) {
         reply.take_errors().into_iter().for_each(|code| state.calls.count_error(code));
         let added = self.writer.return_cold(reply);
@@ -320,12 +328,12 @@ impl Responder {
     }
 }
 
-/// The reply for [`Rejected::Busy`]. That reason travels between released nodes, so it cannot carry
-/// the holder of the working memory. The client's node adds the one of its own pool.
+/// The reply for [`Rejected::Busy`], which names the holder of most working memory on this node.
+/// The reason itself travels between released nodes, so it cannot carry that name.
 #[cold]
 fn busy(state: &ConnState) -> Reply {
     let busy = Rejected::Busy.into();
-    // The line protocol has its own words.
+    // The line protocol has its own error text.
     if state.profile.protocol == Protocol::Line {
         return Reply::Unserved(busy);
     }
@@ -362,7 +370,7 @@ mod tests {
     }
 
     #[test]
-    fn a_question_holds_up_the_later_replies() {
+    fn a_node_request_holds_up_the_later_replies() {
         let state = &mut ConnState::new(1, Arc::new(ServerInfo::new(NodeId(1), "1")));
         state.set_protocol(Protocol::Resp2);
         state.former_trackings = 1;

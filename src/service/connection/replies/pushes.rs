@@ -1,9 +1,10 @@
-//! The order of pushes among the replies of a connection.
+//! A client that caches values must get each invalidation (CLIENT TRACKING) at the right place
+//! among its replies. As in Redis, that is the position of the change: after the reply to the
+//! connection's own write, and before the replies to all later commands.
 //!
-//! As in Redis, an invalidation stands at the position of its change: after the reply to the
-//! connection's own write, and before the replies to all later commands. But it reaches the session
-//! before the answer that tells this position. So it first waits after the runs in flight, and each
-//! answer moves the invalidations of its own and of earlier entries to their places.
+//! But the invalidation reaches the connection before the answer that tells this position. So the
+//! invalidation first waits after the runs (batches of pipelined commands) in flight. Each answer
+//! then moves the invalidations of its own and of earlier log entries to their places.
 //!
 //! A change also ends the tracking of its key. If a later reply in flight may hold that key, the
 //! invalidation is therefore repeated after that reply.
@@ -24,7 +25,7 @@ use crate::connection::runs::RunQueue;
 use crate::connection::runs::deferred::{Action, Deferred};
 use crate::connection::runs::run::Run;
 
-/// The first command of a run that may change each key. Each position is the one after its command.
+/// For each key, the position after the first command of a run that may change the key.
 #[derive(Default)]
 struct FirstWrites {
     by_key: BTreeMap<Key, usize>,
@@ -90,13 +91,15 @@ impl Connection {
         if !self.responder.takes_pushes() {
             return false;
         }
-        // Later runs see the change, so the message also leaves a connection that is never idle.
+        // Later runs see the change, so the message need not wait for them. It thus leaves even a
+        // connection that is never idle.
         if let Some(at) = last_run_before(push, &self.runs, &self.state) {
             if self.runs.at(at).own_bytes() < self.limits().push_bytes_max {
                 self.runs.at_mut(at).defer(Deferred::push(push));
                 return true;
             }
-            // Without memory it may precede the reply to its write, but never the old value.
+            // The run is full. The invalidation may precede the reply to its write, but never a
+            // reply with the old value.
             if self.runs.iter().any(|run| may_be_cached(run, &self.state)) {
                 return false;
             }
@@ -108,7 +111,7 @@ impl Connection {
     /// True if further requests wait, and a message may precede their replies.
     #[cold]
     pub(crate) fn is_before_requests(&self) -> bool {
-        // A transaction that has subscribed confirms that before the first message.
+        // A transaction that has subscribed sends its confirmation before the first message.
         let is_asking = self.responder.has_question() || self.responder.is_within_exec();
         !is_asking && !self.state.closing && (self.input_len() > 0 || self.runs.owes_replies())
     }
@@ -122,21 +125,19 @@ impl Connection {
         is_taken
     }
 
-    /// True if the oldest run has one command, and the session has taken no request after it.
+    /// True if the oldest run has one command, and the connection has taken no request after it.
     pub(crate) fn owes_one_reply(&self) -> bool {
-        self.run().command_count() <= 1
+        let run = self.run();
+        run.command_count() <= 1
             && !self.runs.has_others()
-            && self
-                .runs
-                .current()
-                .deferred
-                .iter()
-                .all(|(_, it)| matches!(it.action, Action::Push(_)))
+            && run.deferred.iter().all(|(_, deferred)| matches!(deferred.action, Action::Push(_)))
     }
 
     /// Moves the deferred invalidations to their places, before the oldest run takes its answer.
-    /// The entries in `own` may hold writes of that run. Earlier ones precede all its replies, and
-    /// later ones stay deferred. `reads_anew`: the run has yet to track and read its keys.
+    ///
+    /// The log entries in `own` may hold writes of that run. Invalidations from earlier entries
+    /// precede all its replies, and those from later entries stay deferred. With `reads_anew` the
+    /// run has yet to track and read its keys.
     pub(crate) fn place_invalidations(&mut self, own: Range<Index>, reads_anew: bool) {
         if self.responder.writer().is_within_reply() {
             return;
@@ -148,8 +149,8 @@ impl Connection {
         for at in 0..=self.runs.launched_ahead() {
             is_later_cached |= at > 0 && may_be_cached(self.runs.at(at), &self.state);
             let mut deferred = mem::take(&mut self.runs.at_mut(at).deferred);
-            deferred.retain_mut(|(_, it)| {
-                let Action::Push(push) = &mut it.action else { return true };
+            deferred.retain_mut(|(_, waiting)| {
+                let Action::Push(push) = &mut waiting.action else { return true };
                 // Without its entry, neither this invalidation nor its copy moves again.
                 let Some(entry) = push.entry.take_if(|entry| *entry < own.end) else { return true };
                 let position = if own.contains(&entry) {

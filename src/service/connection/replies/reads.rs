@@ -1,6 +1,6 @@
-//! A write gets all its outcomes at once, but reads are executed one by one: each reply is encoded
-//! before the next read runs, so that a long pipeline holds few values, and stops when the output
-//! is full. The unanswered reads then become the rest of their run.
+//! A long pipeline of reads must not hold all its values at once. So the reads of a run (a batch of
+//! pipelined commands) execute one by one, and each reply is encoded before the next read. The loop
+//! stops when the output is full, and the unanswered reads become the rest of their run.
 //!
 //! ```text
 //! while connection.has_next_read() {
@@ -19,8 +19,8 @@ use crate::connection::Connection;
 use crate::connection::runs::run::ReadCursor;
 
 impl Connection {
-    /// True if the oldest run has a further read. A message that the run carries ends the reads,
-    /// and is sent here.
+    /// True if the oldest run has a further read. If a PUBLISH comes next instead, this call sends
+    /// the message and ends the reads.
     #[inline(always)]
     pub(crate) fn has_next_read(&mut self) -> bool {
         let run = self.runs.current_mut();

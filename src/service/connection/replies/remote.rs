@@ -1,5 +1,7 @@
-//! Replies that others write for this session: the owner of a key if they are long, and a reader
-//! thread if they are cold.
+//! Some replies are too costly for the connection to encode itself. The group that owns the key
+//! encodes a long reply, and a reader thread encodes a *cold* reply, whose values are on disk. Both
+//! deliver the bytes in parts, called *windows*. This file tells another group how to encode the
+//! replies, and takes the windows.
 
 use nodesync_commands::table::{PortableShape, ReplyShape};
 use nodesync_protocol::framing::Protocol;
@@ -10,7 +12,7 @@ use crate::connection::transaction::exec_reply::Item;
 use crate::forwarding::rendering::Rendering;
 
 impl Connection {
-    /// The renderings of the commands under way that have no reply yet.
+    /// For each launched command without a reply, how another group may encode that reply.
     pub(crate) fn renderings(&self) -> impl Iterator<Item = Rendering> {
         let mut transactions = self.runs.current().transactions.iter();
         let queued = |item: &Item| match item {
@@ -18,7 +20,7 @@ impl Connection {
             _ => None,
         };
         self.runs.current().unanswered_shapes().iter().map(move |shape| match *shape {
-            // On a line, the item of a list has other bytes than a whole reply.
+            // In the line protocol, an item of a list has other bytes than a whole reply.
             ReplyShape::Exec if self.state.profile.protocol != Protocol::Line => {
                 let items = transactions.next().map_or(&[][..], |reply| reply.items());
                 Rendering::Queued(items.iter().filter_map(queued).collect())
@@ -27,8 +29,9 @@ impl Connection {
         })
     }
 
-    /// Notes that the current work is forwarded, so that no later run is under way. Returns the
-    /// positions of its piggybacked commands. If there are any, a write may end before one of them.
+    /// Notes that the oldest run is forwarded to another group, so that no later run is in flight.
+    /// Returns the positions of its piggybacked commands: eventual commands that travel with a
+    /// write. The answer may end before such a command.
     pub(crate) fn note_forwarded(&mut self) -> Vec<usize> {
         // A script in another group returns its messages to this node.
         self.state.has_direct_message |= self.runs.current().has_scripts();

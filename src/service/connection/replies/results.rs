@@ -1,5 +1,8 @@
-//! The replies of the oldest run. Each has one of four sources: an outcome of the store, a request
-//! that was deferred, a refusal of the work, or a message that never reached the log.
+//! The replies to the oldest run (a batch of pipelined commands) have four sources, and must be
+//! merged in the order of the requests: outcomes of the store, *deferred* requests that need no
+//! store, the error of a refused run, and *carried* messages (a PUBLISH in the form of a
+//! transaction) that never reached the log. The merge pauses while the output is full, or while a
+//! reply needs an answer of the node.
 
 use nodesync_base::types::{Database, KeyState, Outcome, Unknown, Unserved};
 use nodesync_commands::Watch;
@@ -17,8 +20,8 @@ use crate::connection::transaction::exec_reply::discarded_for_oom;
 use crate::connection::transaction::watched::CHANGED;
 
 impl Responder {
-    /// Continues the waiting replies, after the driver may have sent some output. True if the last
-    /// of them is written, and a flush must follow it.
+    /// Continues the waiting replies, after the front end may have sent some output. True if the
+    /// last waiting reply is written, and a flush must follow it.
     #[inline]
     pub(crate) fn resume(
         &mut self,
@@ -105,8 +108,8 @@ impl Responder {
                 let reply = runs.current_mut().transactions.pop_front().expect("each EXEC has one");
                 return self.reply_to_exec(reply, outcome, state);
             }
-            // A run from before the node knew of other groups may be split among them, and then its
-            // WATCH can fail alone. An error would promise that the EXEC does nothing.
+            // A run that was filled before the node knew of other groups may be split among them.
+            // Its WATCH can then fail alone, but an error would promise that the EXEC does nothing.
             Some(Outcome::Failed(_)) if runs.current().has_answered_absorbed_watch() => Reply::OK,
             Some(outcome) => {
                 note_watch_outcome(&outcome, runs, transaction);
@@ -149,7 +152,7 @@ impl Responder {
         true
     }
 
-    /// Executes the next transaction, which has not reached the log and needs no store.
+    /// Executes the next transaction here, because it needs no store and has not reached the log.
     #[cold]
     pub(super) fn send_carried(&mut self, run: &mut Run, state: &mut ConnState) {
         let reply = run.transactions.pop_front().expect("each EXEC has one");
@@ -196,9 +199,10 @@ impl Responder {
         self.may_reply()
     }
 
-    /// Answers the OFF after this number of commands. A later ON or OFF may have superseded it.
+    /// Answers the CLIENT TRACKING OFF that came after this number of commands. A later ON or OFF
+    /// may have superseded it.
     fn end_tracking(&mut self, number: u64, state: &mut ConnState) {
-        if state.ending_tracking.as_ref().is_some_and(|it| it.1 == number) {
+        if state.ending_tracking.as_ref().is_some_and(|ending| ending.1 == number) {
             self.respond(
                 HandlerResponse::Submit(NodeRequest::Track(None), ReplyShape::Plain),
                 state,
@@ -209,7 +213,7 @@ impl Responder {
     }
 }
 
-/// Passes the outcome of the command that is being answered to its transaction, if it is a WATCH.
+/// If the command that is being answered is a WATCH, passes its outcome to its transaction.
 #[inline(always)]
 pub(super) fn note_watch_outcome(
     outcome: &Outcome,
@@ -232,9 +236,10 @@ fn take_states(states: &[KeyState], runs: &mut RunQueue, transaction: &mut Trans
     if epoch == transaction.epoch() {
         return transaction.watch(&keys, states);
     }
-    // The watched keys were forgotten meanwhile. If an EXEC did that, it is the next one in flight.
+    // The watched keys were forgotten meanwhile. If an EXEC has done so, it is the next EXEC in
+    // flight, and needs these states in case it is sent again.
     let next = runs.iter_mut().flat_map(|run| &mut run.transactions).find(|it| !it.is_implicit);
-    if let Some(reply) = next.filter(|it| it.epoch == epoch)
+    if let Some(reply) = next.filter(|exec| exec.epoch == epoch)
         && let Some(pending) = &mut reply.pending
         && let Some(id) = id
     {
@@ -242,8 +247,8 @@ fn take_states(states: &[KeyState], runs: &mut RunQueue, transaction: &mut Trans
     }
 }
 
-/// Notes that the command which is being answered has failed. If it is a WATCH, its keys count
-/// as changed: the client may not have read the error before it has sent EXEC.
+/// Notes that the command which is being answered has failed. If it is a WATCH, its keys count as
+/// changed: the client may have sent EXEC before reading the error.
 #[cold]
 fn note_failed_command(runs: &mut RunQueue, transaction: &mut Transaction) {
     let count = runs.current().answered_watch().map(|(watch, _)| watch.keys.len());

@@ -1,4 +1,6 @@
-//! The output of a connection, with the back pressure that bounds it.
+//! A client may read more slowly than its replies are made, and one reply may be huge. So the
+//! output of a connection has a limit, and a long reply is encoded only as fast as the client
+//! reads. If another node or a reader thread encodes the reply, its parts are called *windows*.
 
 use nodesync_base::types::{RemoteReply, ReplyId, Reserved, Value};
 use nodesync_commands::table::{Reply, ReplyShape};
@@ -59,8 +61,8 @@ impl ReplyWriter {
         !self.rest.is_empty()
     }
 
-    /// Exempts the present output from the limit, because the client does not read. Returns its
-    /// length.
+    /// Exempts the present output from the limit, because the client does not read. Returns the
+    /// length of the output.
     pub fn keep_unread(&mut self) -> usize {
         self.unread = self.output.len();
         self.unread
@@ -117,7 +119,7 @@ impl ReplyWriter {
         self.rest.remote().filter(|_| self.new_len() == 0).map(RemoteReply::id)
     }
 
-    /// Writes that window. `None` ends the reply.
+    /// Writes the next window of a reply at another node. `None` ends the reply.
     pub fn put_remote_window(&mut self, window: Option<&[u8]>) {
         match window {
             Some(window) => self.output.extend_from_slice(window),
@@ -132,12 +134,12 @@ impl ReplyWriter {
         self.is_within_reply() && self.rest.awaits_long_read()
     }
 
-    /// Lends out the cold reply whose next window is due, for a reader thread.
+    /// Lends a reader thread the reply from disk whose next window is due.
     pub fn take_cold(&mut self) -> Option<Box<ColdReply>> {
         if self.new_len() == 0 { self.rest.take_cold() } else { None }
     }
 
-    /// Takes that reply back, and writes its window. Returns the written length.
+    /// Takes the lent reply back, and writes its window. Returns the written length.
     pub fn return_cold(&mut self, reply: Box<ColdReply>) -> usize {
         let len = self.output.len();
         self.rest.return_cold(reply, &mut self.output);
@@ -150,7 +152,7 @@ impl ReplyWriter {
         self.full_at = if self.rest.awaits_window() { 0 } else { self.bytes_max };
     }
 
-    /// Keeps the working memory of the latest reply, if that has filled the output.
+    /// Keeps the working memory of the latest reply, if that reply has filled the output.
     pub fn hold(&mut self, reserved: Reserved) {
         if reserved.bytes() > 0 && self.is_full() {
             self.rest.hold(reserved);
@@ -158,7 +160,7 @@ impl ReplyWriter {
         }
     }
 
-    /// Takes that memory.
+    /// Takes the working memory that [`ReplyWriter::hold`] has kept.
     pub fn take_reserved(&mut self) -> Reserved {
         self.rest.take_reserved()
     }
@@ -169,19 +171,19 @@ impl ReplyWriter {
         self.held_revision += 1;
     }
 
-    /// The number of such notes.
+    /// Increases whenever waiting replies may share further values with the store.
     #[inline]
     pub fn held_revision(&self) -> u64 {
         self.held_revision
     }
 
-    /// Visits the values that it shares with the store.
+    /// Visits the values that the replies share with the store.
     pub fn for_each_share(&self, visit: &mut impl FnMut(&Value)) {
         self.output.shares().for_each(&mut *visit);
         self.rest.for_each_share(visit);
     }
 
-    /// Its memory without those values.
+    /// The writer's memory, without the values that it shares with the store.
     #[inline]
     pub fn own_bytes(&self) -> usize {
         self.rest.own_bytes() + self.output.own_bytes()

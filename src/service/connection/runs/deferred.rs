@@ -1,8 +1,10 @@
-//! The requests of a pipeline that need no store, and only wait for the replies before them.
+//! Some requests of a pipeline need no store (PING, MULTI, a syntax error), but their replies must
+//! still follow the replies to earlier commands. Such a request is *deferred*: it waits for its
+//! turn between the store commands of a batch.
 //!
-//! A request that changes the meaning of later ones (SELECT, MULTI) runs when it is read, and its
-//! reply waits. Any other one runs when its turn comes. So HELLO and CLIENT REPLY change exactly
-//! the replies after them, and PUBLISH follows the commit of the writes before it.
+//! A request that changes the meaning of later requests (SELECT, MULTI) executes when it is read,
+//! and only its reply waits. Any other request executes when its turn comes. So HELLO and CLIENT
+//! REPLY change exactly the replies after them, and PUBLISH follows the commit of earlier writes.
 
 use nodesync_commands::table::{Reply, Span};
 use nodesync_protocol::command::{CommandSpec, CommandSpecExt};
@@ -14,18 +16,18 @@ use crate::connection::transaction::exec_reply::ExecReply;
 #[derive(Debug)]
 pub(crate) struct Deferred {
     pub action: Action,
-    /// True if the statistics have no call for its reply.
+    /// True if the request was refused, so that the statistics count no call for it.
     pub is_refused: bool,
 }
 
-/// The session's task when that turn comes.
+/// What the connection does when the turn of a deferred request comes.
 #[derive(Debug)]
 pub(crate) enum Action {
     /// Write this reply.
     Reply(Reply),
-    /// Run this command. `has_return`: its line has ended with CRLF.
+    /// Execute this command. `has_return` is true if its line has ended with CRLF.
     Call { spec: &'static CommandSpec, request: Vec<u8>, words: Vec<Span>, has_return: bool },
-    /// Run a transaction without store commands.
+    /// Execute a transaction without store commands.
     Exec(Box<ExecReply>),
     /// Write this invalidation.
     Push(Box<Push>),
@@ -41,7 +43,7 @@ impl Deferred {
         Deferred { action: Action::Push(Box::new(push.clone())), is_refused: false }
     }
 
-    /// True if it sends a message to subscribers.
+    /// True if the request sends a message to subscribers.
     pub fn publishes(&self) -> bool {
         match &self.action {
             Action::Call { spec, .. } => spec.publishes(),
@@ -53,7 +55,7 @@ impl Deferred {
         }
     }
 
-    /// Its memory, approximately.
+    /// The approximate memory of the request.
     pub fn own_bytes(&self) -> usize {
         let held = match &self.action {
             Action::Reply(Reply::Error(text)) => text.len(),

@@ -1,9 +1,11 @@
-//! Several runs of a connection may be in flight together, and must still take effect in order.
+//! A connection may have several runs (batches of pipelined commands) in flight, and they must
+//! still take effect in order. Every run but the oldest is *early*, and keeps its answer until its
+//! turn.
 //!
-//! Writes and script jobs in flight form a *chain*, in which each names its predecessor. If one
-//! does not take effect whole, all later ones do nothing and come back (go-back-N). The chain is
-//! *broken* then. Nothing is sent until the whole chain has come back, so that no request can
-//! follow a new attempt of a run while an old attempt is in flight.
+//! Writes and script jobs in flight form a *chain*, in which each link names its predecessor. If a
+//! link does not take effect completely, all later links do nothing and come back (go-back-N). The
+//! chain is *broken* then. Nothing is sent until the whole chain has come back, so that no request
+//! can follow a new attempt of a run while an old attempt is in flight.
 //!
 //! An early ReadIndex stays valid while the runs before it are sent again, because this node has
 //! applied a run before it answers it. Only a run that another group serves voids the ReadIndex.
@@ -23,7 +25,7 @@ use crate::completion::ClientAnswer;
 /// [`Next::Read`](crate::Next::Read).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum InFlight {
-    /// There are none: the client has all its replies.
+    /// No request is in flight: the client has all its replies.
     Nothing,
     /// One request, during which the front end neither reads nor writes.
     Exclusive,
@@ -32,24 +34,24 @@ pub enum InFlight {
     Runs,
 }
 
-/// The end of the runs that are sent. The oldest run has position 0.
+/// Where the next run would join the runs in flight. The oldest run has position 0.
 pub struct SendPoint {
     /// The position of the first unsent run, which may not be parsed yet.
     pub unsent: usize,
-    /// The position of the first run before it whose reads are still to be executed.
+    /// The position of the first run before `unsent` whose reads are still to be executed.
     pub first_reads: Option<usize>,
-    /// The last link of the chain, unless that is complete.
+    /// The last link of the chain, unless that link has its answer already.
     pub last_link: Option<SentAs>,
 }
 
-/// The state of a connection's requests in flight that belongs to no early run.
+/// The state of the requests in flight. An early run keeps its own request in its [`Phase`].
 #[derive(Default)]
 pub(super) struct Chain {
-    /// The request that the connection's wait has made.
+    /// The request that the connection waits for: that of the oldest run, or one for the node.
     oldest: Option<SentRequest>,
     /// The early runs up to this position are known to be sent, and to need no other attempt.
     sent_end: usize,
-    /// The position of the last of those runs that is in the chain; 0 if they only read.
+    /// The position of the last run up to `sent_end` that is in the chain; 0 if they all only read.
     linked_end: usize,
     /// The number of script jobs in flight.
     jobs: usize,
@@ -57,7 +59,7 @@ pub(super) struct Chain {
     is_broken: bool,
     /// True if the next run cannot be sent before the oldest request has its answer.
     is_stalled: bool,
-    /// The latest request, without its client.
+    /// The latest request as the coalescer needs it, except for the field `client`.
     latest: Requester,
     early_answer_count: u64,
 }
@@ -87,14 +89,14 @@ impl RunQueue {
         self.chain.is_stalled = true;
     }
 
-    /// The latest request, without its client.
+    /// The latest request as the coalescer needs it, except for the field `client`.
     #[inline]
     pub fn latest_request(&self) -> &Requester {
         &self.chain.latest
     }
 
-    /// True if a launched run waits for its turn. That may be the oldest run, while the requests
-    /// before its first command are answered.
+    /// True if an early run waits for its turn. Even the oldest run may, while the deferred
+    /// requests before its first command are answered.
     #[inline]
     pub fn has_early_runs(&self) -> bool {
         self.current.phase.is_early() || self.others.front().is_some_and(|run| run.phase.is_early())
@@ -113,8 +115,8 @@ impl RunQueue {
         self.chain.is_stalled = false;
     }
 
-    /// Notes a request of the run at this position, with the facts for its [`Requester`]. The
-    /// answer to an earlier request of that run will be ignored.
+    /// Notes that the run at this position has sent a request. `count` and `follows` go into its
+    /// [`Requester`]. The answer to an earlier request of that run will be ignored.
     #[inline]
     pub fn note_sent(&mut self, at: usize, way: SentAs, count: usize, follows: bool) {
         let tag = self.chain.latest.tag.wrapping_add(1);
@@ -126,7 +128,7 @@ impl RunQueue {
             }
             return self.at_mut(at).phase = Phase::Sent(SentRequest { tag, way });
         }
-        // The run may take effect in another group. Later reads must be newer than that moment.
+        // The run may take effect in another group. Later reads need a ReadIndex from after that.
         if matches!(way, SentAs::Exclusive) && self.has_early_runs() {
             for run in self.iter_mut().filter(|run| has_asked_to_read(run)) {
                 run.phase = Phase::Unsent;
@@ -201,7 +203,7 @@ impl RunQueue {
             let way = run.phase.sent().filter(|sent| sent.tag == tag)?.way.clone();
             Some((run, way))
         });
-        // No run waits for a ReadIndex whose reads have gone through the log instead.
+        // The answer is an obsolete ReadIndex: its reads have gone through the log instead.
         let Some((run, way)) = asker else { return };
         let is_job = matches!(way, SentAs::Job(_));
         let breaks_chain = way.is_in_chain() && !is_complete(&way, &answer);
@@ -229,6 +231,7 @@ impl RunQueue {
         self.note_answer(breaks_chain);
     }
 
+    /// Breaks the chain, or mends it once its last link has come back.
     fn note_answer(&mut self, breaks_chain: bool) {
         if breaks_chain {
             self.chain.sent_end = 0;
@@ -263,6 +266,7 @@ impl RunQueue {
     }
 }
 
+/// True if an early run has asked for a ReadIndex.
 fn has_asked_to_read(run: &Run) -> bool {
     run.phase.way().is_some_and(|way| !way.is_in_chain())
 }
@@ -284,7 +288,7 @@ pub fn is_sent_back(outcome: &Outcome) -> bool {
     matches!(outcome, Outcome::Elsewhere(_))
 }
 
-/// True if each command of a write or a job has its final result, so that later ones take effect.
+/// True if each command of a write or a job has its final result, so that later links take effect.
 fn is_complete(way: &SentAs, answer: &ClientAnswer<'_>) -> bool {
     match answer {
         // A job whose last round was refused has an error for each step, and no rest.

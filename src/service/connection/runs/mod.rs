@@ -1,4 +1,9 @@
-//! The runs of a connection: its requests that have no reply yet, in their order.
+//! A client may send many requests before it reads a reply, and the replies must keep their order.
+//! So the connection groups its unanswered requests into *runs*: batches of consecutive commands
+//! that go to the log or the store together. This file is the queue of those runs.
+//!
+//! `run` holds one run, and `phase` its life cycle. `in_flight` keeps several sent runs in order.
+//! `deferred` holds the requests that need no store, and `reply_sizes` bounds the replies.
 
 pub mod deferred;
 pub mod in_flight;
@@ -32,14 +37,15 @@ const KEPT_RUNS: usize = 4;
 /// - Only the newest run may be open, and only the current one may be empty.
 #[derive(Default)]
 pub(crate) struct RunQueue {
-    /// It lies outside of `others`, so a connection without a pipeline allocates no queue.
+    /// The current run lies outside of `others`, so a connection without a pipeline allocates no
+    /// queue.
     current: Run,
     /// The other runs, oldest first.
     others: VecDeque<Run>,
     /// The expected length of the replies to the runs before the current one.
     earlier_reply_bytes: u64,
     value_size: Option<ValueSize>,
-    /// The number of jobs so far.
+    /// The number of script jobs so far. It numbers the next job.
     jobs: u64,
     /// The number of runs without a script that have become jobs since the latest script.
     pub plain_jobs: usize,
@@ -47,12 +53,12 @@ pub(crate) struct RunQueue {
 }
 
 impl RunQueue {
-    /// An empty queue with the [lasting state](RunQueue::lasting_state) of another one.
+    /// An empty queue with the [lasting state](RunQueue::lasting_state) of a parked connection.
     pub fn resumed(value_size: Option<ValueSize>, jobs: u64) -> RunQueue {
         RunQueue { value_size, jobs, ..RunQueue::default() }
     }
 
-    /// The source of sizes, and the number of jobs so far.
+    /// The state that outlasts all runs: the lookup of value sizes, and the number of jobs.
     pub fn lasting_state(&self) -> (Option<ValueSize>, u64) {
         (self.value_size.clone(), self.jobs)
     }
@@ -67,7 +73,7 @@ impl RunQueue {
         &mut self.current
     }
 
-    /// The run at this position. The current one is at 0.
+    /// The run at this position. The current run is at 0.
     pub fn at(&self, at: usize) -> &Run {
         if at == 0 { &self.current } else { &self.others[at - 1] }
     }
@@ -76,7 +82,7 @@ impl RunQueue {
         if at == 0 { &mut self.current } else { &mut self.others[at - 1] }
     }
 
-    /// All runs, the current one first.
+    /// All runs, the current run first.
     pub fn iter(&self) -> impl Iterator<Item = &Run> {
         iter::once(&self.current).chain(&self.others)
     }
@@ -85,7 +91,6 @@ impl RunQueue {
         iter::once(&mut self.current).chain(&mut self.others)
     }
 
-    /// All runs but the current one.
     pub fn others(&self) -> impl ExactSizeIterator<Item = &Run> {
         self.others.iter()
     }
@@ -107,7 +112,7 @@ impl RunQueue {
         self.others.len() - usize::from(self.has_open_ahead())
     }
 
-    /// Lets further requests join an open run after all launched ones.
+    /// Makes an open run after all launched runs the current run, so that requests can join it.
     pub fn enter_newest(&mut self, calls: &mut CallCounter) {
         debug_assert!(!self.current.phase.is_open(), "only the newest run may be open");
         let open = if self.has_open_ahead() { self.others.pop_back() } else { None };
@@ -116,7 +121,7 @@ impl RunQueue {
         self.earlier_reply_bytes = self.others.iter().map(|run| run.reply_bytes).sum();
     }
 
-    /// Makes the oldest run the current one again.
+    /// Makes the oldest run the current run again.
     pub fn return_to_oldest(&mut self, calls: &mut CallCounter) {
         let oldest = self.others.pop_front().expect("`enter_newest` has put it there");
         let newest = self.switch_to(oldest, calls);
@@ -126,7 +131,7 @@ impl RunQueue {
         self.earlier_reply_bytes = 0;
     }
 
-    /// Drops the oldest run, if another one follows.
+    /// Drops the oldest run, if another run follows.
     pub fn advance(&mut self, calls: &mut CallCounter) {
         debug_assert!(self.current.is_empty(), "a run leaves only after its last reply");
         let Some(next) = self.others.pop_front() else { return };
@@ -136,10 +141,10 @@ impl RunQueue {
         self.switch_to(next, calls);
     }
 
-    /// Replaces the current run, whose statistics lie in `calls`. Returns the former run.
+    /// Replaces the current run, whose statistics lie in `calls`. Returns the replaced run.
     fn switch_to(&mut self, mut run: Run, calls: &mut CallCounter) -> Run {
         self.current.calls = mem::replace(&mut calls.run, mem::take(&mut run.calls));
-        // These are the bytes of requests that belong to no run.
+        // Discard the byte count of requests that belong to no run.
         calls.take_bytes();
         mem::replace(&mut self.current, run)
     }
@@ -150,7 +155,8 @@ impl RunQueue {
         !self.current.is_empty() || self.has_others()
     }
 
-    /// True if the session has yet to send a message, which a carried one would overtake.
+    /// True if the connection has yet to send a PUBLISH. A later message that travels through the
+    /// log would overtake that PUBLISH.
     pub fn owes_message(&self) -> bool {
         self.iter().any(Run::has_publications)
     }
@@ -169,12 +175,14 @@ impl RunQueue {
         self.iter().any(|run| run.watches.last().is_some_and(|watch| watch.epoch == epoch))
     }
 
-    /// The keys of those WATCHes that EXEC must check. `None` if it must wait for their answers.
-    /// `stays_together`: EXEC joins the current run, and goes to the same log.
+    /// The keys that an EXEC must check for the WATCHes in flight of this epoch. `None` if the EXEC
+    /// must wait for their answers.
+    ///
+    /// With `stays_together` the EXEC joins the current run, and goes to the same log.
     pub fn pending_states(&self, epoch: u64, stays_together: bool) -> Option<Vec<(Key, KeyState)>> {
         let mut pending = Vec::new();
-        // A WATCH right before its EXEC in the same run needs no check: it can take effect at the
-        // moment of the transaction, even if that is sent again.
+        // A WATCH right before its EXEC in the same run needs no check: the WATCH can take effect
+        // atomically with the transaction, even if the transaction is sent again.
         let mut next = stays_together.then(|| self.current.len());
         for run in self.iter() {
             for watch in run.watches.iter().rev().take_while(|watch| watch.epoch == epoch) {
@@ -192,13 +200,13 @@ impl RunQueue {
         Some(pending)
     }
 
-    /// True once a run has been a job.
+    /// True once a run has become a script job.
     pub fn has_had_jobs(&self) -> bool {
         self.jobs > 0
     }
 
-    /// The run at this position as a job, whose request holds `request_bytes` of working memory.
-    /// `None` if the run has neither steps nor commands to give.
+    /// Turns the run at this position into a script job, whose request holds `request_bytes` of
+    /// working memory. `None` if the run has neither scripts nor commands left.
     pub fn job_of(&mut self, at: usize, request_bytes: usize, state: &ConnState) -> Option<Job> {
         let follows_message = self.iter().take(at).any(|run| run.next_publication().is_some());
         self.jobs += 1;
@@ -219,12 +227,13 @@ impl RunQueue {
         })
     }
 
-    /// Sets the source of the sizes for [`RunQueue::expects_long_replies`].
+    /// Sets the lookup of value sizes for [`RunQueue::expects_long_replies`].
     pub fn set_sizes(&mut self, value_size: ValueSize) {
         self.value_size = Some(value_size);
     }
 
-    /// True if the next request must wait for the replies so far. Updates the run's estimate.
+    /// True if the replies in flight may be so long that the next request must wait for them.
+    /// Updates the estimate of the current run.
     #[inline(never)]
     pub fn expects_long_replies(&mut self) -> bool {
         let Some(value_size) = &self.value_size else { return false };
@@ -239,7 +248,7 @@ impl RunQueue {
         if self.others.is_empty() {
             return 0;
         }
-        let bytes = |it: &Run| size_of::<Run>() + it.own_bytes() + it.calls.own_bytes();
+        let bytes = |run: &Run| size_of::<Run>() + run.own_bytes() + run.calls.own_bytes();
         self.others.iter().map(bytes).sum()
     }
 }

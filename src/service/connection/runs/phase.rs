@@ -1,7 +1,8 @@
-//! The life of a run, from its first request to its last reply.
+//! The life of a run (a batch of pipelined commands), from its first request to its last reply.
 //!
-//! A run is *early* if it was launched while earlier runs were waiting. It may be sent, and even
-//! answered, before it is the oldest run. It then keeps its answer until its turn.
+//! A run is *launched* when no further request may join it. It is *early* if earlier runs were
+//! still waiting then. An early run may be sent, and even answered, before it is the oldest run.
+//! Replies must keep their order, so the run keeps such an answer until its turn.
 //!
 //! ```text
 //!  Open ──────────────────────────────────▶ Launched ─▶ Rest ─▶ Rest …
@@ -22,7 +23,7 @@ pub enum Phase {
     /// Requests may join.
     #[default]
     Open,
-    /// The early run was never sent, or has come back untouched.
+    /// The early run was never sent, or has come back without any effect.
     Unsent,
     /// The early run has a request in flight.
     Sent(SentRequest),
@@ -30,7 +31,7 @@ pub enum Phase {
     Answered(SentAs, ClientAnswer<'static>),
     /// The connection waits for all commands of the run.
     Launched,
-    /// The connection waits for the commands that an earlier answer has left, or for some of them.
+    /// The run is partly answered. The connection waits for all or some of the other commands.
     Rest,
 }
 
@@ -41,16 +42,16 @@ pub struct SentRequest {
     pub way: SentAs,
 }
 
-/// The way by which a run was sent.
+/// The kind of request as which a run was sent.
 #[derive(Clone, Debug)]
 pub enum SentAs {
     /// The run has asked for a ReadIndex, and reads once it is the oldest.
     ReadIndex,
     /// The run is a part of a proposal. An early run keeps its commands here for a retry.
     Log(Option<Bytes>),
-    /// The node's thread for scripts has the run.
+    /// The run is a job at the node's thread for scripts.
     Job(JobHandle),
-    /// Any other request of the connection's wait. No run can follow it.
+    /// Any other request of the connection's wait. No later run is sent while it is in flight.
     Exclusive,
 }
 
@@ -67,7 +68,7 @@ impl Phase {
         matches!(self, Phase::Open)
     }
 
-    /// True if the run was launched behind other runs, and its turn has not come yet.
+    /// True if the run was launched after other waiting runs, and its turn has not come yet.
     #[inline]
     pub fn is_early(&self) -> bool {
         matches!(self, Phase::Unsent | Phase::Sent(_) | Phase::Answered(..))
@@ -78,7 +79,7 @@ impl Phase {
         if let Phase::Sent(sent) = self { Some(sent) } else { None }
     }
 
-    /// The way by which the early run was sent, whether it has its answer or not.
+    /// How the early run was sent, whether it has its answer or not.
     pub fn way(&self) -> Option<&SentAs> {
         match self {
             Phase::Sent(SentRequest { way, .. }) | Phase::Answered(way, _) => Some(way),

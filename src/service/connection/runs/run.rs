@@ -1,11 +1,16 @@
-//! A run: the requests of a pipeline that travel together, as one write batch, one request for
-//! stamps, one read of the store, or one job. Its *commands* are the store commands, scripts and
-//! transactions. The requests between them need no store, and are [`Deferred`] until their turn.
+//! A pipeline would be slow if each command made its own round trip through Raft. So consecutive
+//! commands with the same [`Route`] form a *run*, which is one write batch, one request for stamps
+//! (versions of eventual writes), one pass of reads, or one script job. The *commands* of a run are
+//! its store commands, scripts and transactions. The requests between them need no store, and are
+//! [`Deferred`] until their turn. This file fills a run and empties it.
 //!
-//! A run holds encoded [`Command`]s. A write batch needs this form anyway. A read is decoded again
-//! when it is executed, so that nothing points into the receive buffer while the driver works.
-//! KEYS, SCAN and RANDOMKEY stay out of the log, so each has a run of its own. Blind writes to be
-//! stamped are held as [`Write`]s, so that each value is copied only once.
+//! A run holds encoded [`Command`]s, because a write batch needs this form anyway. A read is
+//! decoded again when it is executed, so that nothing points into the receive buffer meanwhile.
+//! KEYS, SCAN and RANDOMKEY stay out of the log, so each has a run of its own. Blind writes (which
+//! ignore the old value) are held as [`Write`]s, so that each value is copied only once.
+//!
+//! An eventual command is *piggybacked* if it goes through the log only because it follows a logged
+//! write. A PUBLISH is *carried* if it goes through the log to keep its order with later writes.
 
 mod launched;
 mod rest;
@@ -36,7 +41,7 @@ use crate::node_view::RunKind;
 /// A run ends once it holds this much memory beside its commands.
 const EXTRA_BYTES_MAX: usize = 1 << 20;
 
-/// The way that all commands of a run take.
+/// The path that all commands of a run take.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Route {
     /// Strong commands: through the log, or for reads alone, from the store after a ReadIndex.
@@ -70,7 +75,7 @@ impl Route {
     }
 }
 
-/// True if no log may get this command, whose request was `len` bytes long.
+/// True if this command, whose request was `len` bytes long, must never enter a log.
 #[inline(always)]
 pub(crate) fn stays_out_of_log(command: &Command<'_>, len: usize, state: &ConnState) -> bool {
     command.seeks_names()
@@ -86,7 +91,6 @@ pub(crate) struct Run {
     kind: RunKind,
     /// The time of the launch, if the run was early.
     pub(crate) launched_early_at: Option<Now>,
-    /// The route that all these commands take.
     route: Route,
 
     /// Encoded commands, one after the other.
@@ -112,7 +116,7 @@ pub(crate) struct Run {
     blind: BlindWrites,
     pub(crate) scripts: Scripts,
 
-    // Only mixed pipelines use these fields. They are all empty while `extra_bytes` is 0.
+    // Only mixed pipelines use the fields down to `keys`. They are empty while `extra_bytes` is 0.
     /// The memory of the fields in this group.
     extra_bytes: usize,
     joining: Joining,
@@ -122,20 +126,20 @@ pub(crate) struct Run {
     pub(crate) transactions: VecDeque<ExecReply>,
     /// Each WATCH among the commands.
     pub(crate) watches: Vec<PendingWatch>,
-    /// The number of commands that only carry messages.
+    /// The number of commands that are carried messages.
     pub(crate) messages: usize,
     /// For each message that is not carried, the number of commands before it.
     publications: Vec<usize>,
     pub(crate) piggybacked: Piggybacked,
     splitting: Splitting,
-    /// The keys that the client's tracking needs.
+    /// The keys that CLIENT TRACKING must register for the run.
     pub(crate) keys: RunKeys,
 
-    /// The launched commands, unless all unanswered commands are launched.
+    /// The launched commands, if they are only a part of the unanswered commands.
     section: Option<Section>,
-    /// The errors for the next commands. The last one comes first.
+    /// The errors for the next commands, as a stack: the last error applies first.
     refusals: Vec<Refusal>,
-    /// The statistics, while the connection works on another run.
+    /// The statistics of the run, while another run is the current run.
     pub(crate) calls: RunCalls,
 }
 
@@ -153,9 +157,9 @@ enum Joining {
 /// The writes of blind commands, and how they belong to the commands.
 #[derive(Debug, Default)]
 struct BlindWrites {
-    /// The writes, until the driver takes them.
+    /// The writes, until the request for their stamps takes them.
     writes: Vec<Write>,
-    /// Their total length in encoded form.
+    /// The total encoded length of the writes.
     bytes: usize,
     commands: Vec<BlindCommand>,
     /// The first key of each command, kept if the replies name keys.
@@ -164,7 +168,7 @@ struct BlindWrites {
 
 #[derive(Debug)]
 struct BlindCommand {
-    /// The number of its writes, at least one.
+    /// The number of the command's writes, at least one.
     writes: usize,
     /// True for a deletion, whose outcome is the number of deleted keys.
     deletes: bool,
@@ -189,17 +193,16 @@ impl BlindWrites {
 }
 
 impl Run {
-    /// True if there are no requests.
+    /// True if the run has neither commands nor deferred requests.
     pub(crate) fn is_empty(&self) -> bool {
         self.shapes.is_empty() && self.deferred.is_empty()
     }
 
-    /// True if one of the requests is a command.
     pub(crate) fn has_commands(&self) -> bool {
         !self.shapes.is_empty()
     }
 
-    /// Number of commands, answered or not.
+    /// The number of commands, answered or not.
     pub(crate) fn len(&self) -> usize {
         self.shapes.len()
     }
@@ -209,7 +212,7 @@ impl Run {
         self.answered
     }
 
-    /// The position after the last command that the driver has.
+    /// The position after the last launched command.
     pub(crate) fn end(&self) -> usize {
         self.section.as_ref().map_or(self.shapes.len(), |section| section.end)
     }
@@ -225,9 +228,8 @@ impl Run {
         self.writes_end
     }
 
-    /// True if the commands are strong reads. These need no log entry: a ReadIndex is enough
-    /// (thesis §6.4). Reads beside a write go through the log with it, to see exactly the writes
-    /// before them.
+    /// True if the commands are strong reads, for which a ReadIndex is enough (thesis §6.4). Reads
+    /// in a run with a write go through the log instead, to see exactly the writes before them.
     pub(crate) fn only_reads(&self) -> bool {
         self.writes_end == 0 && self.piggybacked.routes.is_empty() && !self.has_scripts()
     }
@@ -238,33 +240,34 @@ impl Run {
             && self.len() > self.piggybacked.routes.len() + self.messages
     }
 
-    /// True if its commands only carry messages.
+    /// True if all commands are carried messages.
     pub(crate) fn has_only_messages(&self) -> bool {
         self.messages > 0 && self.messages == self.len()
     }
 
-    /// True if it has a message that is not carried, and may not be sent yet.
+    /// True if the run has an unsent message that is not carried.
     pub(crate) fn has_publications(&self) -> bool {
         self.next_publication().is_some()
             || self.phase.is_open() && self.is_deferred_due() && !self.publications.is_empty()
     }
 
-    /// True if the rest of a run among groups begins with a carried message. All before it has
-    /// ended and nothing after it is under way, so it needs no log.
+    /// True if the next command is a carried message that needs no log. Among several groups, all
+    /// commands before such a message have ended, and no later command is in flight.
     pub(crate) fn is_message_due(&self, state: &ConnState) -> bool {
         self.messages > 0
             && state.node.has_groups
             && matches!(self.phase, Phase::Launched | Phase::Rest)
             && self.shapes.get(self.answered) == Some(&ReplyShape::Exec)
-            && self.transactions.front().is_some_and(|it| it.is_local && it.pending.is_none())
+            && self.transactions.front().is_some_and(|exec| exec.is_local && exec.pending.is_none())
     }
 
-    /// True if the commands must see the node's undrained eventual writes in the log.
+    /// True if the node's undrained eventual writes must precede the commands in the log.
     pub(crate) fn is_eventual(&self) -> bool {
         self.route == Route::Update || !self.piggybacked.routes.is_empty()
     }
 
-    /// True if it is more than a plain batch of store commands. Only such a run can be closed.
+    /// True if the run is more than a plain batch of store commands. Only a mixed run can be
+    /// closed.
     pub(crate) fn is_mixed(&self) -> bool {
         self.extra_bytes > 0 || self.has_scripts()
     }
@@ -293,18 +296,17 @@ impl Run {
         self.joining == Joining::Barrier
     }
 
-    /// True if its command stays out of the log.
+    /// True if the run's single command stays out of the log.
     pub(crate) fn is_unlogged(&self) -> bool {
         self.unlogged.is_some()
     }
 
-    /// The route of the commands.
     pub(crate) fn route(&self) -> Route {
         self.route
     }
 
     /// Adds a command, whose request was `len` bytes long. False if the command cannot join: the
-    /// run is full, has another route, or one of the two must be alone.
+    /// run is full or has another route, or a command needs a run of its own.
     pub(crate) fn push(
         &mut self,
         parsed: &ParsedCommand<'_>,
@@ -313,8 +315,8 @@ impl Run {
         state: &ConnState,
     ) -> bool {
         let limits = &state.server_info.limits;
-        // `len` replaces the encoded length, which is at most that of the RESP request, and a few
-        // bytes more than that of a line. The same holds for the writes.
+        // `len` stands for the encoded length, which is at most that of a RESP request, and a few
+        // bytes more than that of a line. The same bound holds for blind writes.
         let is_full = self.shapes.len() >= limits.batch_commands_max
             || self.encoded.len() + self.blind.bytes + len > limits.batch_bytes_max;
         let is_unlogged = stays_out_of_log(&parsed.command, len, state);
@@ -348,7 +350,7 @@ impl Run {
         true
     }
 
-    /// Adds a transaction without scripts. One that `only_publishes` counts as a read.
+    /// Adds a transaction without scripts. If it `only_publishes`, it counts as a read.
     pub(crate) fn push_exec(
         &mut self,
         exec: Exec<'_>,
@@ -367,7 +369,7 @@ impl Run {
         has_joined
     }
 
-    /// Notes that the latest command would take this route by itself.
+    /// Notes that the latest command is piggybacked, and would take the route `own` by itself.
     pub(crate) fn note_piggybacked(&mut self, own: Route, state: &ConnState) {
         if state.node.has_groups {
             self.piggybacked.mode = Piggybacking::AmongGroups;
@@ -399,22 +401,23 @@ impl Run {
         self.watches.push(PendingWatch { position, epoch, encoded, is_absorbed: false });
     }
 
-    /// Notes that the latest command is an EXEC that absorbs the WATCHes right before it.
+    /// Notes that the latest command is an EXEC that absorbs the WATCHes right before it. Those
+    /// WATCHes take effect atomically with the EXEC.
     pub(crate) fn absorb_watches(&mut self) {
         let before = (0..self.len() - 1).rev();
-        let adjacent =
-            self.watches.iter_mut().rev().zip(before).take_while(|(it, at)| it.position == *at);
+        let watches = self.watches.iter_mut().rev();
+        let adjacent = watches.zip(before).take_while(|(watch, at)| watch.position == *at);
         adjacent.for_each(|(watch, _)| watch.is_absorbed = true);
     }
 
-    /// True if the command that was answered last is such a WATCH.
+    /// True if the command that was answered last is a WATCH that an EXEC has absorbed.
     pub(crate) fn has_answered_absorbed_watch(&self) -> bool {
         self.last_answered_watch().is_some_and(|watch| watch.is_absorbed)
     }
 
     fn last_answered_watch(&self) -> Option<&PendingWatch> {
-        let at = self.watches.binary_search_by_key(&self.answered, |it| it.position + 1).ok()?;
-        Some(&self.watches[at])
+        let at = self.watches.binary_search_by_key(&self.answered, |watch| watch.position + 1);
+        Some(&self.watches[at.ok()?])
     }
 
     /// The command that was answered last, with its epoch, if it is a WATCH.
@@ -450,14 +453,14 @@ impl Run {
         self.deferred.push_back((self.len(), deferred));
     }
 
-    /// Takes the tracked keys of the latest command.
+    /// Moves the tracked keys of the latest command into the run.
     pub(crate) fn take_keys(&mut self, state: &mut ConnState) {
         let bytes = state.caching.move_keys(&mut self.keys);
         self.keys.number = state.profile.commands;
         self.add_bytes(bytes);
     }
 
-    /// Counts memory beside the commands.
+    /// Counts memory besides the commands, and closes the run if that memory is too much.
     fn add_bytes(&mut self, bytes: usize) {
         self.extra_bytes += bytes;
         if self.extra_bytes >= EXTRA_BYTES_MAX {
@@ -470,19 +473,17 @@ impl Run {
         self.deferred.front().is_some_and(|(position, _)| *position <= self.answered)
     }
 
-    /// The latest deferred request.
     pub(crate) fn last_deferred(&mut self) -> Option<&mut Deferred> {
         self.deferred.back_mut().map(|(_, deferred)| deferred)
     }
 
-    /// Takes the first deferred request.
     pub(crate) fn next_deferred(&mut self) -> Option<Deferred> {
         self.deferred.pop_front().map(|(_, deferred)| deferred)
     }
 
     /// The number of unanswered commands before the first PUBLISH that has not been sent.
     pub(crate) fn next_publication(&self) -> Option<usize> {
-        // The session sends all messages that are due before it launches or resumes a run.
+        // The connection sends all messages that are due before it launches or resumes a run.
         let is_unsent = |at: &&usize| self.phase.is_early() || **at > self.answered;
         self.publications.iter().find(is_unsent).map(|at| at - self.answered)
     }
@@ -499,6 +500,7 @@ impl Run {
             self.reset();
             return true;
         }
+        // A plain run has used only these fields.
         self.phase = Phase::Open;
         self.at = 0;
         self.answered = 0;
@@ -518,13 +520,13 @@ impl Run {
         true
     }
 
-    /// Frees the spare capacity of its buffers.
+    /// Frees the spare capacity of the buffers.
     pub(crate) fn trim(&mut self) {
         self.encoded.shrink_to(IDLE_BYTES);
         self.shapes.shrink_to(IDLE_BYTES / size_of::<ReplyShape>());
     }
 
-    /// Keeps only the buffers that each run needs.
+    /// Clears all fields, and keeps only the two buffers that each run needs.
     #[cold]
     fn reset(&mut self) {
         let Run { encoded, shapes, .. } = std::mem::take(self);

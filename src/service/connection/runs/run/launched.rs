@@ -1,5 +1,7 @@
-//! A run after its launch: what its commands need from the node, the forms in which they leave the
-//! connection, and the cursor that pairs each outcome with its command.
+//! A run (a batch of pipelined commands) is *launched* when no further request may join it. Its
+//! commands must then reach the log or the store, and each outcome must find its command again.
+//! This file decides what the run needs from the node, hands out the commands in that form, and
+//! steps through them as their replies are written. A *shape* says how an outcome becomes a reply.
 
 use bytes::Bytes;
 use nodesync_base::clock::Now;
@@ -25,12 +27,12 @@ pub(crate) struct ReadCursor {
 }
 
 impl Run {
-    /// The shapes of the replies that the driver has yet to bring.
+    /// The reply shapes of the launched commands that have no reply yet.
     pub(crate) fn unanswered_shapes(&self) -> &[ReplyShape] {
         self.shapes.get(self.answered..self.end()).unwrap_or_default()
     }
 
-    /// The store commands among them, encoded.
+    /// The launched store commands that have no reply yet, encoded.
     pub(crate) fn unanswered(&self) -> &[u8] {
         let end = self.section.as_ref().map_or(self.encoded.len(), |it| it.encoded_end);
         self.encoded.get(self.at..end).unwrap_or_default()
@@ -42,7 +44,7 @@ impl Run {
         self.end().saturating_sub(self.answered)
     }
 
-    /// True if the launched commands are those that an earlier answer has left.
+    /// True if the run is partly answered, and the launched commands are its rest.
     #[inline]
     pub(crate) fn is_rest(&self) -> bool {
         matches!(self.phase, Phase::Rest)
@@ -85,8 +87,8 @@ impl Run {
         };
     }
 
-    /// Launches the run behind earlier runs. With `needs_log` it is a write, even if it only
-    /// carries messages.
+    /// Launches the run while earlier runs wait. With `needs_log` the run is a write, even if it
+    /// only carries messages.
     pub(crate) fn launch_early(&mut self, needs_log: bool, now: Now, clock: UnixTime) {
         if needs_log {
             self.kind = RunKind::Write;
@@ -97,7 +99,7 @@ impl Run {
         self.launched_early_at = Some(now);
     }
 
-    /// The unanswered reads for another group. It must not send a value whose type is wanted.
+    /// The unanswered reads, encoded for another group. A WATCH goes without its id.
     pub(crate) fn for_other_group(&self) -> Vec<u8> {
         if let Some(encoded) = &self.unlogged {
             return encoded.clone();
@@ -113,13 +115,13 @@ impl Run {
         encoded
     }
 
-    /// The next unanswered reads, also one that stays out of the log. TYPE has the form that needs
-    /// no value.
+    /// The next unanswered reads, including one that stays out of the log. TYPE gets the form that
+    /// fetches no value.
     pub(crate) fn reads(&self) -> impl Iterator<Item = Command<'_>> {
         let commands = Command::decode_all(self.unanswered()).flatten();
         let logged = commands.zip(&self.shapes[self.answered..]).map_while(|shaped| match shaped {
             (Command::Get(Get { key }), ReplyShape::Kind) => Some(Command::Type(Type { key })),
-            // The session sends these messages by itself, and then asks again.
+            // The connection sends a carried message itself, and then launches the rest.
             (_, ReplyShape::Exec) => None,
             (command, _) => Some(command),
         });
@@ -129,13 +131,13 @@ impl Run {
     /// The commands as one write batch. With `keep`, the run can still read them afterwards.
     #[inline]
     pub(crate) fn take_batch(&mut self, keep: bool) -> Bytes {
-        // These runs may need their commands again.
+        // These runs may have to send their commands again, so they keep them.
         let was_early = self.launched_early_at.is_some() && !self.is_rest();
         if was_early || self.answered > 0 || self.has_scripts() || self.may_split() {
             return Bytes::copy_from_slice(self.unanswered());
         }
         // Copy a small batch: then the log holds exactly its bytes, and the next run reuses the
-        // buffer. Give a large buffer away, and a long one that has no spare capacity.
+        // buffer. Give the buffer away if it is too large to keep, or has little spare capacity.
         let len = self.encoded.len();
         if keep || len < LONG_BATCH_BYTES {
             return Bytes::copy_from_slice(&self.encoded);
@@ -145,7 +147,7 @@ impl Run {
             return Bytes::from(std::mem::take(&mut self.encoded));
         }
         let batch = Bytes::copy_from_slice(&self.encoded);
-        // No limit counts the buffer of a client that waits for its answer, and many may wait.
+        // Free the buffer: no limit counts it while the client waits, and many clients may wait.
         if len > KEEP_BYTES / 4 {
             self.encoded = Vec::new();
         }
@@ -190,8 +192,8 @@ impl Run {
         Some(Command::decode(&mut Reader::new(encoded)).expect("the run has encoded it"))
     }
 
-    /// The next command without a reply, and its shape. After [`Run::take_batch`], only if `keep`
-    /// was set.
+    /// Takes the next unanswered command, with its shape. After [`Run::take_batch`] this works only
+    /// if `keep` was set.
     #[inline(always)]
     pub(crate) fn next_command(&mut self) -> Option<(Command<'_>, ReplyShape)> {
         let shape = self.next_shape()?;
@@ -225,7 +227,7 @@ impl Run {
         cursor.shape
     }
 
-    /// The shape of the next reply. With `with_key`, also the key if the command is a SET.
+    /// Takes the shape of the next reply. With `with_key`, also the key if the command is a SET.
     pub(crate) fn next_write(&mut self, with_key: bool) -> Option<(ReplyShape, Option<&[u8]>)> {
         // Only the line protocol shows the key. RESP need not decode the command again.
         if !with_key || self.is_step_next() {
@@ -243,7 +245,7 @@ impl Run {
         }
     }
 
-    /// The shape of the next reply.
+    /// Takes the shape of the next reply, and counts its command as answered.
     pub(crate) fn next_shape(&mut self) -> Option<ReplyShape> {
         let shape = *self.shapes.get(self.answered)?;
         self.answered += 1;

@@ -1,12 +1,15 @@
-//! The rest of a run that one answer has not settled. It goes on in sections.
+//! One answer does not always settle a whole run (a batch of pipelined commands). The unanswered
+//! commands are the run's *rest*. They are sent again in *sections* of commands that can take the
+//! same route, or they get the error of a [`Refusal`].
 //!
-//! - A job may end before a store command. The store commands up to the next script then go as an
-//!   ordinary write or read, which the driver can retry or forward.
-//! - Eventual reads and blind writes need no majority. If the log refuses the write on which they
-//!   are piggybacked, they take their own routes.
-//! - An EXEC that names a WATCH in flight goes again with the states from the answer to that.
-//! - Among groups a WATCH goes again as a read, because no other group's log may get it.
-//! - Among groups no section begins with piggybacked commands: those take their own routes.
+//! - A script job may end before a store command. The store commands up to the next script then go
+//!   as an ordinary write or read, which the connection can retry or forward.
+//! - Eventual reads and blind writes need no majority, but are *piggybacked* on an earlier logged
+//!   write to keep their order. If the log refuses that write, they take their own routes.
+//! - An EXEC may name a WATCH in flight. It goes again with the key states that the WATCH has
+//!   found.
+//! - Among several groups a WATCH goes again as a read, because no other group's log may get it.
+//! - Among several groups no section begins with piggybacked commands: they take their own routes.
 
 use nodesync_base::codec::Reader;
 use nodesync_base::types::{Failure, Outcome, Rejected, UnixTime, Unserved};
@@ -25,7 +28,7 @@ pub(crate) enum Splitting {
     Never,
     /// The run has piggybacked commands, or an EXEC that names a WATCH in flight.
     Possible,
-    /// Among groups the run has a WATCH too, which is never forwarded with a write.
+    /// Among several groups the run has a WATCH, which is never forwarded with a write.
     AtWatches,
 }
 
@@ -37,7 +40,7 @@ pub(crate) struct Piggybacked {
     pub(super) routes: Vec<(usize, Route)>,
     /// Copies of the scripts, with their positions. A refused job returns no steps.
     pub(super) calls: Vec<(usize, ScriptCall)>,
-    /// The number of DBSIZEs.
+    /// The number of piggybacked DBSIZE commands.
     pub sizes: usize,
     pub(super) mode: Piggybacking,
 }
@@ -57,13 +60,13 @@ pub(crate) enum Piggybacking {
 /// The next store commands of a run, or its next piggybacked script.
 #[derive(Debug)]
 pub(crate) struct Section {
-    /// The position after the last of them.
+    /// The position after the section's last command.
     pub end: usize,
-    /// The offset after its encoding.
+    /// The offset after the encoding of that command.
     pub encoded_end: usize,
 }
 
-/// An error that answers all commands up to a position.
+/// An error that answers all commands before the position `end`.
 #[derive(Debug)]
 pub(crate) struct Refusal {
     reply: Reply,
@@ -96,9 +99,10 @@ impl Run {
         if own_route.is_none() && (matches!(self.phase, Phase::Launched) || self.is_step_next()) {
             return if self.has_scripts() { RunKind::Script } else { RunKind::Write };
         }
-        if let Some((at, call)) = self.piggybacked.calls.iter().find(|it| it.0 == self.answered) {
-            // A job has kept the scripts that it has refused, so the run has only the last ones.
-            let later = self.shapes[at + 1..].iter().filter(|it| **it == ReplyShape::Script);
+        if let Some((at, call)) = self.piggybacked.calls.iter().find(|(at, _)| *at == self.answered)
+        {
+            // A refused job does not return its scripts, so count the later scripts from the end.
+            let later = self.shapes[at + 1..].iter().filter(|shape| **shape == ReplyShape::Script);
             let first = self.scripts.steps.len().saturating_sub(later.count());
             self.scripts.later_steps = Some(self.scripts.steps.split_off(first));
             self.scripts.steps = vec![JobStep::Run(call.clone())];
@@ -107,7 +111,7 @@ impl Run {
         }
         self.blind.clear();
         self.fill_in_states();
-        // An EXEC at this position has its states by now.
+        // An EXEC at the first position has got its states, so it is no longer pending.
         let pending = self.next_pending().filter(|_| own_route.is_none());
         let is_watch = pending == Some(self.answered);
         let limit = if is_watch { Some(self.answered + 1) } else { pending };
@@ -148,17 +152,18 @@ impl Run {
         if !self.may_split() {
             return None;
         }
-        let exec = self.transactions.iter().find_map(|it| Some(it.pending.as_ref()?.position));
+        let exec = self.transactions.iter().find_map(|exec| Some(exec.pending.as_ref()?.position));
         let watches = if self.splitting == Splitting::AtWatches { &self.watches[..] } else { &[] };
         let watch = watches.iter().map(|it| it.position).find(|at| *at >= self.answered);
         exec.into_iter().chain(watch).min()
     }
 
-    /// Gives the next command its states, if it is such an EXEC. Each WATCH before it is answered.
+    /// Fills in the key states if the next command is an EXEC that names WATCHes. All those WATCHes
+    /// have their answers by then.
     pub fn fill_in_states(&mut self) {
         let next = self.transactions.front_mut();
         let position = self.answered;
-        let pending = next.and_then(|it| it.pending.take_if(|it| it.position == position));
+        let pending = next.and_then(|exec| exec.pending.take_if(|late| late.position == position));
         let Some(pending) = pending else { return };
         if let Some(watched) = &mut self.scripts.watched {
             return watched.iter_mut().for_each(|(_, state)| pending.fill_in(state));
@@ -174,7 +179,7 @@ impl Run {
         self.estimated = self.encoded.len();
     }
 
-    /// True if the piggybacked commands have no write to travel with.
+    /// True if the piggybacked commands take their own routes, because no write carries them.
     fn avoids_log(&self) -> bool {
         let begins_rest = self.piggybacked.mode != Piggybacking::InOneGroup
             && self.is_rest()
@@ -188,16 +193,17 @@ impl Run {
         Some(self.piggybacked.routes[at].1)
     }
 
-    /// True if a refusal of the current work may spare some commands.
+    /// True if piggybacked commands travel through the log, so that a refusal may spare them.
     pub fn has_piggybacked(&self) -> bool {
         !self.piggybacked.routes.is_empty() && !self.avoids_log()
     }
 
-    /// Notes that the current work is forwarded. Returns the piggybacked positions within it.
+    /// Notes that the launched commands are forwarded to another group. Returns the positions of
+    /// the piggybacked commands among them.
     pub fn note_forwarded(&mut self) -> Vec<usize> {
         let mut positions = Vec::new();
         if self.has_piggybacked() {
-            // The second group may be newer than the run.
+            // The cluster may have got its second group after the run was filled.
             self.piggybacked.mode = Piggybacking::Forwarded;
             let all = (self.answered..self.end()).filter(|at| self.own_route(*at).is_some());
             positions.extend(all.map(|at| at - self.answered));
@@ -232,8 +238,9 @@ impl Run {
         end
     }
 
-    /// Skips the encodings of the commands that were answered from position `start` on, which is
-    /// at `offset`. Replies to writes do not need them, so only a run with a rest pays for this.
+    /// Moves the read offset past the commands that were answered from position `start` on, whose
+    /// encoding begins at `offset`. Replies to writes decode no commands, so only a run with a rest
+    /// pays for this.
     pub fn skip_answered(&mut self, start: usize, offset: usize) {
         let mut reader = Reader::new(&self.encoded[offset..]);
         for shape in &self.shapes[start..self.answered] {
@@ -250,15 +257,15 @@ impl Run {
         self.at
     }
 
-    /// Lets an error answer the commands of the current work that get no outcome, except for the
-    /// piggybacked ones from the position `spares_from` on.
+    /// Lets an error answer the launched commands that get no outcome, except for the piggybacked
+    /// commands from the position `spares_from` on.
     pub fn refuse(&mut self, reply: Reply, spares_from: usize) {
         let spares_from = if self.has_piggybacked() { spares_from } else { usize::MAX };
         self.refusals.push(Refusal { reply, end: self.end(), spares_from });
     }
 
-    /// Closes a run of messages and piggybacked commands that no write has joined. They all take
-    /// their own routes, as after a refusal, so none gets the error.
+    /// Closes a run of messages and piggybacked commands that no write has joined. A refusal that
+    /// spares every command sends them on their own routes, so no client sees its error.
     pub fn bypass_log(&mut self) {
         let reply = Reply::Unserved(Rejected::Busy.into());
         self.refusals.push(Refusal { reply, end: self.len(), spares_from: 0 });
@@ -270,7 +277,7 @@ impl Run {
         !self.refusals.is_empty()
     }
 
-    /// Takes the next command, if an error answers it.
+    /// Takes the next command with its error, if a refusal answers it.
     #[cold]
     pub fn next_refused(&mut self) -> Option<(ReplyShape, Reply)> {
         let position = self.answered;

@@ -1,4 +1,7 @@
-//! A run as the steps of a job. The run keeps its store commands, and lends its scripts to the job.
+//! Scripts execute on the node's thread for scripts, which takes a *job*: a list of *steps*, each a
+//! script or a store command. So a run (a batch of pipelined commands) with scripts becomes one
+//! job. The run keeps its store commands, and lends its scripts to the job. A job that ends early
+//! returns the steps that it has not executed.
 
 use nodesync_base::codec::Reader;
 use nodesync_base::types::{Key, KeyState};
@@ -19,15 +22,15 @@ const STEPS_MAX: usize = 4 * SCRIPTS_MAX;
 /// The scripts of a run.
 #[derive(Debug, Default)]
 pub(crate) struct Scripts {
-    /// The scripts that no job has.
+    /// The scripts that are not lent to a job.
     pub(super) steps: Vec<JobStep>,
     /// The later scripts, while a piggybacked script takes its own route.
     pub(super) later_steps: Option<Vec<JobStep>>,
-    /// The length of all their requests.
+    /// The total length of the scripts' requests.
     pub(super) bytes: usize,
-    /// True if the client caches the values that they read.
+    /// True if the client caches the values that the scripts read.
     pub tracks_keys: bool,
-    /// The watched keys, if the steps are one transaction. That is the run's only command then.
+    /// The watched keys, if the steps are one transaction, which is then the run's only command.
     pub watched: Option<Vec<(Key, KeyState)>>,
 }
 
@@ -45,10 +48,11 @@ impl Run {
 
     /// True if a store command may join the scripts.
     pub(crate) fn takes_as_step(&self, command: &Command<'_>, state: &ConnState) -> bool {
-        // Only the driver cuts long work into chunks.
+        // A job cannot cut a slow command into chunks.
         self.may_mix(state) && !command.may_take_long()
     }
 
+    /// True if the run may hold both scripts and store commands.
     fn may_mix(&self, state: &ConnState) -> bool {
         let is_alone = self.scripts.watched.is_some() || self.is_unlogged() || self.may_take_long;
         state.mixes_scripts()
@@ -115,7 +119,7 @@ impl Run {
         self.scripts.bytes += len;
     }
 
-    /// The state that its job must see.
+    /// The consistency with which the run's job reads.
     pub fn consistency(&self) -> ReadConsistency {
         match self.route {
             Route::ReadLocal => ReadConsistency::Local,
@@ -126,13 +130,13 @@ impl Run {
         }
     }
 
-    /// The scripts that no job has.
+    /// The scripts that are not lent to a job.
     pub fn steps(&self) -> &[JobStep] {
         &self.scripts.steps
     }
 
-    /// True if the run's job may change data. `has_no_writes` says whether a script has the flag of
-    /// that name.
+    /// True if the run's job may change data. `has_no_writes` says whether a script has the flag
+    /// `no-writes`.
     pub fn job_may_write(&self, has_no_writes: impl Fn(&ScriptCall) -> bool) -> bool {
         let may_write = |step: &JobStep| match step {
             JobStep::Run(call) => !call.is_read_only && !has_no_writes(call),
@@ -145,7 +149,7 @@ impl Run {
             && (self.steps().iter().any(may_write) || Command::any_changes_data(self.unanswered()))
     }
 
-    /// The steps for all unanswered commands.
+    /// Takes the steps for all unanswered commands.
     pub fn take_steps(&mut self) -> Vec<JobStep> {
         let scripts = std::mem::take(&mut self.scripts.steps);
         if self.encoded.is_empty() {
@@ -166,7 +170,7 @@ impl Run {
         steps
     }
 
-    /// Takes back the steps that a job has not come to.
+    /// Takes back the scripts among the steps that a job has not executed.
     pub fn put_steps_back(&mut self, mut steps: Vec<JobStep>) {
         steps.retain(|step| !matches!(step, JobStep::Logged(_)));
         self.scripts.steps = steps;
