@@ -66,12 +66,13 @@ impl Connection {
     /// Answers the first reads with outcomes that are known already, and ends their wait.
     pub(crate) fn finish_reads(&mut self, outcomes: impl IntoIterator<Item = Outcome>) {
         self.long.release();
-        for outcome in outcomes {
-            if !self.has_next_read() {
-                break;
-            }
+        let mut outcomes = outcomes.into_iter().peekable();
+        // Ask the run first: a message at its front is sent even if there is no outcome.
+        while self.has_next_read()
+            && let Some(outcome) = outcomes.next()
+        {
             let (_, cursor) = self.run().next_read();
-            if !self.reply_to_read(cursor, outcome) {
+            if !self.reply_to_read(cursor, outcome) || outcomes.peek().is_none() {
                 break;
             }
         }
