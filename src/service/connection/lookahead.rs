@@ -1,5 +1,9 @@
-//! A pipeline of several runs would wait for one commit after the other. So a connection of an
-//! event loop sends its later runs while the oldest run waits, and they share its commit.
+//! A *run* is a batch of consecutive commands with the same route. A pipeline of several runs would
+//! wait for one commit after the other. So a connection of an event loop sends its later runs while
+//! the oldest run waits, and they share its commit.
+//!
+//! Writes and script jobs in flight form a *chain*: each names its predecessor, and takes effect
+//! only after it. A run is sent like this:
 //!
 //! | run | after a write in flight | after a script job in flight |
 //! |---|---|---|
@@ -23,14 +27,15 @@ use crate::batching::coalescer::{Coalescer, LoopClient, WHOLE_ENTRY};
 use crate::node_view::{NodeView, RunKind};
 use crate::shell::Request;
 
-/// After this many jobs without a script, the chain drains once. Otherwise a single script would
-/// send all further commands of a busy connection through the thread for scripts.
+/// After this many jobs without a script, sending stalls until the jobs in flight have ended.
+/// Otherwise one script would send all further commands of a busy connection through the script
+/// thread.
 const PLAIN_JOBS_MAX: usize = 256;
 
 /// A job predicts the results of at most this many bytes of the writes before it.
 const PREDICTED_BYTES_MAX: usize = 64 << 10;
 
-/// A connection of an event loop whose oldest run waits.
+/// Sends the later runs of a connection whose oldest run waits. The oldest run has position 0.
 pub(super) struct Lookahead<'a, C> {
     pub conn: &'a mut Connection,
     pub coalescer: &'a dyn Fn() -> C,
@@ -42,8 +47,8 @@ impl<C: Deref<Target = Coalescer>> Lookahead<'_, C> {
     #[inline(never)]
     pub fn send(mut self, view: &impl NodeView) -> Next {
         let has_capacity = view.may_overlap_more(self.conn.buffered_bytes());
-        // The request for a rest may leave another rest, which later runs would overtake. And a
-        // stop waits for the requests in flight.
+        // The rest of a partly answered run may leave another rest, which later runs would
+        // overtake. And a node that stops waits for all requests in flight.
         if self.conn.run().is_rest() || view.is_stopping() || !has_capacity {
             self.stall();
         }
@@ -99,8 +104,8 @@ impl<C: Deref<Target = Coalescer>> Lookahead<'_, C> {
         self.link(view, at, Some(reads), point.last_link)
     }
 
-    /// The run at this position as a write batch, even if it only reads. `None` unless the batch
-    /// can begin now, and needs exactly one request to this group.
+    /// Copies the run at this position as a write batch, even if it only reads. `None` unless the
+    /// batch may be sent now, and needs exactly one request to this node's group.
     fn batch_at(&self, view: &impl NodeView, at: usize) -> Option<Bytes> {
         let run = self.conn.runs.at(at);
         if !run.is_batch() || admission::holds_early_run(view, run, RunKind::Write) {
@@ -115,7 +120,7 @@ impl<C: Deref<Target = Coalescer>> Lookahead<'_, C> {
         is_plain.then_some(batch)
     }
 
-    /// Adds a run to the chain, after its `last` link. A run with scripts has no `batch`.
+    /// Sends a run as the successor of the chain's `last` link. A run with scripts has no `batch`.
     fn link(
         &mut self,
         view: &impl NodeView,
@@ -125,7 +130,8 @@ impl<C: Deref<Target = Coalescer>> Lookahead<'_, C> {
     ) -> Option<Next> {
         let plain_jobs = &mut self.conn.runs.plain_jobs;
         match (batch, last) {
-            // Only the thread for scripts knows the proposal of a job.
+            // Only the script thread knows the proposal of a job, so its successor must be a job
+            // too.
             (_, Some(SentAs::Job(job))) if *plain_jobs < PLAIN_JOBS_MAX => {
                 *plain_jobs += 1;
                 self.submit(view, at, Some(JobPredecessor::Job(job)))
@@ -146,6 +152,7 @@ impl<C: Deref<Target = Coalescer>> Lookahead<'_, C> {
         }
     }
 
+    /// Sends a run as a write. `follows` is true if it must take effect after a write in flight.
     fn propose(
         &mut self,
         view: &impl NodeView,
@@ -154,8 +161,8 @@ impl<C: Deref<Target = Coalescer>> Lookahead<'_, C> {
         follows: bool,
     ) -> Option<Next> {
         let run = self.conn.runs.at(at);
-        // NOLOOP knows the client's own changes by their entry, which must hold nothing else.
-        // Neither may a cancellation take the writes of other clients along.
+        // The write needs a log entry of its own in two cases. NOLOOP recognizes the client's own
+        // changes by their entry. And a cancellation must not hit the writes of other clients.
         let is_alone = !run.keys.written.is_empty() || self.conn.profile().cancels_on_close;
         let count = if is_alone { WHOLE_ENTRY } else { run.command_count() };
         if follows && !(self.coalescer)().may_follow(self.client, &batch, count) {
@@ -169,6 +176,7 @@ impl<C: Deref<Target = Coalescer>> Lookahead<'_, C> {
         Some(Next::Ask(Request::Write(batch)))
     }
 
+    /// Sends a run as a script job, or stalls if the job cannot run here yet.
     fn submit(
         &mut self,
         view: &impl NodeView,
@@ -206,7 +214,8 @@ impl<C: Deref<Target = Coalescer>> Lookahead<'_, C> {
         None
     }
 
-    /// Waits for the end of the loop's turn, at which the client's latest write gets its name.
+    /// Yields until the end of the loop's turn, when the client's latest write becomes a proposal
+    /// that a successor can name.
     fn await_proposal(&self) -> Option<Next> {
         (self.coalescer)().hurry(self.client);
         Some(Next::Yield)

@@ -351,7 +351,9 @@ impl Connection {
             self.has_read_index = false;
         }
         match next {
-            None if !is_node_request && self.run().phase.is_early() => self.resume(view),
+            None if matches!(self.wait, Wait::Launched) && self.run().phase.is_early() => {
+                self.resume(view)
+            }
             Some(Next::Flush) => self.flush_or_await_window(),
             next => next,
         }

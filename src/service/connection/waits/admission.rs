@@ -1,6 +1,7 @@
-//! A run or a request to the node may not be allowed to begin yet: CLIENT PAUSE is on, the node has
-//! just started, the feature level is unknown, a long request lacks memory, or the client has sent
-//! a wrong password. The connection then sleeps, and tries again until its time is over.
+//! A run (a batch of commands) or a request to the node may not be allowed to begin yet: CLIENT
+//! PAUSE is on, the node has just started, the cluster's feature level is unknown, a long request
+//! lacks memory, or the client has sent a wrong password. The connection then sleeps, and tries
+//! again until its deadline.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -23,19 +24,20 @@ use crate::shell::Request;
 /// node.
 const LOADING_WAIT_MAX: Duration = Duration::from_millis(100);
 
-/// The backlog of eventual writes is long above the working memory divided by this.
+/// The backlog of eventual writes counts as long once it exceeds this fraction (1/n) of the working
+/// memory.
 const BACKLOG_PARTS: usize = 16;
 
-/// The interval at which a long request looks for the end of a snapshot or of the drain.
+/// How often a long request checks whether a snapshot or the drain has freed memory.
 const LOG_LOOK_INTERVAL: Duration = Duration::from_millis(10);
 
-/// The wait after a first wrong password. Each further one on the same connection doubles it.
+/// The delay after a first wrong password. Each further one on the same connection doubles it.
 const WRONG_PASSWORD_DELAY_MIN: Duration = Duration::from_millis(100);
 
-/// The longest wait after a wrong password.
+/// The longest delay after a wrong password.
 const WRONG_PASSWORD_DELAY_MAX: Duration = Duration::from_secs(1);
 
-/// CLIENT PAUSE or the start of the node holds back a run, or a request to the node.
+/// The decision about a run or a request that CLIENT PAUSE or the node's start holds back.
 pub(super) enum Hold {
     /// The client tries again when the node wakes it, or at this time.
     Until(Now),
@@ -98,7 +100,7 @@ impl Hold {
     }
 }
 
-/// The reason why the launched run may not begin yet.
+/// `None` if the launched run may begin.
 #[inline]
 pub(super) fn hold_of_run(conn: &Connection, view: &impl NodeView) -> Option<Hold> {
     let (run, kind) = (conn.run(), conn.run().kind());
@@ -106,13 +108,17 @@ pub(super) fn hold_of_run(conn: &Connection, view: &impl NodeView) -> Option<Hol
     Hold::of(conn, view, paused_until, || is_too_early_for_run(view, kind))
 }
 
-/// True if an early run may not be sent yet as this kind of run.
+/// True if an early run may not be sent yet as a run of this `kind`.
 pub(crate) fn holds_early_run(view: &impl NodeView, run: &Run, kind: RunKind) -> bool {
-    view.paused_until(|| changes_data(view, run, kind)).is_some()
-        || is_too_early_for_run(view, kind)
+    // The flag `no-writes` does not count yet: a run in flight may replace the function.
+    let is_write = || match kind {
+        RunKind::Script => run.writes_end() > run.answered(),
+        _ => changes_data(view, run, kind),
+    };
+    view.paused_until(is_write).is_some() || is_too_early_for_run(view, kind)
 }
 
-/// The reason why this request to the node may not begin yet.
+/// `None` if this request to the node may begin.
 pub(super) fn hold_of_request(
     conn: &Connection,
     view: &impl NodeView,
@@ -140,12 +146,14 @@ fn changes_data(view: &impl NodeView, run: &Run, kind: RunKind) -> bool {
     }
 }
 
-/// True if the script or function of a call has the flag `no-writes`. As in Redis, an unknown one
-/// may write.
+/// True if the script or function of a call has the flag `no-writes`. As in Redis, an unknown
+/// script or function may write.
 fn has_no_writes(store: &Store, call: &ScriptCall) -> bool {
     if call.is_function {
         let libraries = store.libraries();
-        libraries.function(call.script()).is_some_and(|(_, it)| it.has_flag("no-writes"))
+        libraries
+            .function(call.script())
+            .is_some_and(|(_, function)| function.has_flag("no-writes"))
     } else if call.is_by_sha {
         let text = store.scripts.get(&call.script().to_ascii_lowercase());
         text.is_some_and(|text| nodesync_lua::has_no_writes(&text))
@@ -160,8 +168,8 @@ fn is_too_early_for_run(view: &impl NodeView, kind: RunKind) -> bool {
     match kind {
         // The node answers these from its own state, so that state must be recent.
         RunKind::LocalRead | RunKind::Stamp => view.awaited().is_some(),
-        // The replica serves these once the entries are applied. Without a leader, let the replica
-        // decide whether waiting makes sense.
+        // The replica serves these runs once the entries are applied. `Index::MAX` means that no
+        // leader has named an index: then the replica decides whether waiting makes sense.
         RunKind::Read | RunKind::Write | RunKind::Script => {
             view.awaited().is_some_and(|index| index < Index::MAX)
         }
@@ -182,8 +190,8 @@ fn is_too_early_for_request(view: &impl NodeView, request: &NodeRequest) -> bool
             let missing = index.saturating_sub(view.store().applied());
             index < Index::MAX && !(1..=Founding::ENTRIES_MAX).contains(&missing)
         }),
-        // A new group waits for its first layout. That brings the cluster's users, which
-        // would replace any that it had logged itself.
+        // A new group waits for its first layout. The layout brings the cluster's users, which
+        // would replace any users that the group had logged itself.
         NodeRequest::ChangeUsers(_) | NodeRequest::ChangePolicy { .. } => view.awaited() == Some(1),
         _ => false,
     }
@@ -197,15 +205,16 @@ pub(crate) fn await_level(conn: &mut Connection, view: &impl NodeView) -> Option
     if is_over || !must_await_progress(view, || is_level_awaited(view)) {
         return answer_level(conn, !is_over || !is_level_awaited(view));
     }
-    // The node knows no leader. The replica holds a read while one may come, and refuses it
-    // at once otherwise. One read is enough: further ones could be granted in a busy loop.
+    // The node knows no leader, so ask for a ReadIndex: the replica holds it while a leader may
+    // come, and refuses it at once otherwise. Ask only once, or granted reads would become a busy
+    // loop.
     if (view.awaited() == Some(Index::MAX) || view.leader().is_none()) && !conn.has_read_index {
         return Some(Next::Ask(Request::Read));
     }
     conn.hold_request(NodeRequest::Level, deadline)
 }
 
-/// Takes the answer to the read of a command that waits for the feature level.
+/// Takes the answer to the ReadIndex of a command that waits for the feature level.
 pub(crate) fn take_level(
     conn: &mut Connection,
     view: &impl NodeView,
@@ -246,7 +255,7 @@ pub(crate) fn await_memory(conn: &mut Connection, view: &impl NodeView) -> Optio
     conn.begin_wait(Wait::Idle)
 }
 
-/// Lets a RESTORE wait in the pool's queue until its next attempt to decode its payload.
+/// Lets a RESTORE wait for working memory before its next attempt to decode its payload.
 fn await_decoding(conn: &mut Connection, view: &impl NodeView) -> Option<Next> {
     let memory = Arc::clone(&conn.limits().working_memory);
     let wait = conn.long.decoding_wait().expect("the caller has found it");
@@ -267,8 +276,9 @@ fn await_decoding(conn: &mut Connection, view: &impl NodeView) -> Option<Next> {
     Some(Next::Yield)
 }
 
-/// True if a snapshot or the drain is about to free much memory. A write outlives its answer,
-/// so long writes that outrun these would fill `--maxmemory`, and short writes would get OOM.
+/// True if a snapshot, or the drain of eventual writes into the log, is about to free much memory.
+/// A write holds memory until then, even after its reply. Long writes that did not wait would fill
+/// `--maxmemory`, and short writes would get OOM.
 fn is_log_behind(conn: &Connection, view: &impl NodeView) -> bool {
     let status = view.status();
     let budget = conn.limits().working_memory.max();

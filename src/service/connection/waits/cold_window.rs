@@ -1,4 +1,6 @@
-//! The wait for the next window of a cold reply, which a reader thread writes.
+//! A *cold* reply holds values that are still on disk, and may be too long for memory. So a reader
+//! thread loads and writes it in parts, called *windows*. This file waits for one window: first for
+//! working memory, then for the reader thread, and for a repair if a value is damaged.
 
 use nodesync_base::clock::Now;
 use nodesync_base::types::Reserved;
@@ -19,15 +21,16 @@ pub(crate) struct ColdReplyWaits {
     met_damage_at: Now,
 }
 
-/// The wait of one window.
+/// The wait for one window.
 pub(crate) struct ColdWindow {
     /// The reply while it waits for memory or for a repair.
     reply: Option<Box<ColdReply>>,
-    /// The end of its pause for a repair.
+    /// The end of the pause for a repair.
     retry_at: Now,
-    /// The reader's job, with the memory of its values. It returns nothing after a failure.
+    /// The reader thread's job, with the memory of its values. The job returns `None` after a
+    /// failure.
     writing: Option<(Pending<Option<Box<ColdReply>>>, Reserved)>,
-    /// The beginning of a long read, whose time counts as that of its command.
+    /// The start of a long read, whose time counts as time of its command.
     long_since: Option<Now>,
 }
 
@@ -36,7 +39,7 @@ impl ColdWindow {
         ColdWindow { reply: Some(reply), retry_at: Now(0), writing: None, long_since: None }
     }
 
-    /// Continues until the session has the window.
+    /// Continues until the window is in the connection's output.
     pub fn poll(&mut self, conn: &mut Connection, view: &impl NodeView) -> Option<Next> {
         let now = view.now();
         if now < self.retry_at {
@@ -77,13 +80,14 @@ impl ColdWindow {
         }
     }
 
+    /// Takes the reply back from the reader thread. `None` if the reply cannot be completed.
     fn take(
         &mut self,
         conn: &mut Connection,
         now: Now,
         reply: Option<Box<ColdReply>>,
     ) -> Option<Next> {
-        // No error can stand in the middle of a value.
+        // The protocol has no way to send an error in the middle of a value.
         let Some(mut reply) = reply else { return conn.disconnect() };
         if !reply.awaits_repair() {
             conn.finish_cold_window(reply);

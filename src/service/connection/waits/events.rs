@@ -1,5 +1,6 @@
-//! The waits for an event of the node: WAIT, WAITAOF, CHANGES, MEMBER, MIGRATE, SAVE, INFO and
-//! SENTINEL.
+//! WAIT, WAITAOF, CHANGES, MEMBER, MIGRATE, SAVE, `INFO keysizes` and SENTINEL wait for an event of
+//! the node, not for the answer to a request. Each poll checks for the event. If it has not come,
+//! the client sleeps until the node wakes it, or until a time at which it checks again.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,13 +21,13 @@ use crate::wait::{SyncWait, Wait};
 const MEMBER_RETRIES: u32 = 20;
 
 /// WAITAOF polls at this interval while the client's eventual writes have not reached the log. No
-/// event reports that they have left this node's backlog, or are synced beside the log.
+/// event reports that they have left this node's backlog, or that they are synced outside the log.
 const BACKLOG_PAUSE: Duration = Duration::from_millis(20);
 
-/// The time between two looks at a SAVE.
+/// The time between two checks of a running SAVE.
 const SAVE_PAUSE: Duration = Duration::from_millis(10);
 
-/// The event that a command waits for. Unlike a read or a write, it has no answer in flight.
+/// The event that a command waits for.
 pub(crate) enum AwaitedEvent {
     /// WAIT: enough other nodes hold the writes.
     Replicas(Wait),
@@ -36,7 +37,7 @@ pub(crate) enum AwaitedEvent {
     KeySizes(Pending<Reply>),
     /// CHANGES: a key has changed.
     Change(Box<ChangesCursor>),
-    /// MEMBER: the change is made, by this time at the latest.
+    /// MEMBER: the membership change is made. The time is the deadline.
     Members(MemberChange, Now),
     /// MIGRATE: the transfer has ended.
     Migration(Arc<MigrateRequest>),
@@ -62,7 +63,7 @@ impl AwaitedEvent {
                 Some(reply) => conn.reply(view, reply),
                 None => conn.sleep_until_woken(view),
             },
-            AwaitedEvent::Change(following) => follow(conn, view, following),
+            AwaitedEvent::Change(cursor) => follow(conn, view, cursor),
             AwaitedEvent::Members(change, deadline) => {
                 change_members(conn, view, change, *deadline)
             }
@@ -118,22 +119,19 @@ pub(crate) fn add_key_sizes(view: &impl NodeView, mut info: Reply) -> AwaitedEve
     AwaitedEvent::KeySizes(pending)
 }
 
-fn follow(
-    conn: &mut Connection,
-    view: &impl NodeView,
-    following: &mut ChangesCursor,
-) -> Option<Next> {
+/// Continues CHANGES with the next page of the node's feed.
+fn follow(conn: &mut Connection, view: &impl NodeView, cursor: &mut ChangesCursor) -> Option<Next> {
     view.wake_at(&Signal::Change);
-    let since = following.since.map(|since| since.index);
-    let page = view.changes(since, following.count);
-    // Check the rights after the page is read: so no page holds changes from after their loss.
+    let since = cursor.since.map(|since| since.index);
+    let page = view.changes(since, cursor.count);
+    // Check the rights after the page is read, so that no page holds changes from after their loss.
     let reply = match page {
         _ if conn.state.has_other_rights() => Reply::error(OTHER_RIGHTS),
         None => Reply::error(NO_FEED),
-        Some(page) => match following.take(waiting_time(view), page) {
+        Some(page) => match cursor.take(waiting_time(view), page) {
             ChangesProgress::Done(reply) => reply,
             ChangesProgress::More => return Some(Next::Yield),
-            ChangesProgress::Nothing => return conn.sleep_until(following.deadline),
+            ChangesProgress::Nothing => return conn.sleep_until(cursor.deadline),
         },
     };
     conn.end_wait(view, reply);
@@ -164,7 +162,7 @@ fn change_members(
     conn.done(view)
 }
 
-/// Answers a question of SENTINEL, or holds it during an election.
+/// Answers a SENTINEL command that names a node, or holds it during an election.
 pub(crate) fn await_master(
     conn: &mut Connection,
     view: &impl NodeView,

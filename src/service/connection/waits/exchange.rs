@@ -1,8 +1,9 @@
-//! The waits that consist of one request and its answer.
+//! Some commands need exactly one request to the shell: a proposal (ACL SETUSER, REPLICAOF), or a
+//! call to other Raft groups (PUBSUB). An [`Exchange`] remembers the purpose of that request, and
+//! turns its answer into the reply.
 
 use std::time::Duration;
 
-use bytes::Bytes;
 use nodesync_base::types::{Outcome, Rejected, Unserved};
 use nodesync_protocol::{Changes, ChangesAroundPolicy, NodeRequest, Reply};
 
@@ -16,9 +17,9 @@ use crate::shell::Request;
 /// The pause before the next step of ACL SAVE.
 const SAVE_PAUSE: Duration = Duration::from_millis(50);
 
-/// The purpose of such a request.
+/// The purpose of the one request that a command waits for.
 pub(crate) enum Exchange {
-    /// Changes of users, of the source, or of an order to move slots go through logs.
+    /// A change of users, of the Redis source or of a slot migration goes through the log.
     Administer,
     /// The log checks that the file of ACL SAVE has the latest users.
     SaveUsers,
@@ -28,12 +29,12 @@ pub(crate) enum Exchange {
     AskGroups,
     /// `CHANGES … CLUSTER` waits for the groups.
     FollowCluster,
-    /// The next window of a long reply comes from another group.
+    /// The next part (*window*) of a long reply comes from another group.
     Window,
 }
 
 impl Exchange {
-    /// Ends the work with the answer.
+    /// Ends the command with the answer.
     pub fn take(
         &self,
         conn: &mut Connection,
@@ -42,14 +43,14 @@ impl Exchange {
     ) -> Option<Next> {
         let reply = match (self, answer) {
             (Exchange::Window, ClientAnswer::Reply(reply)) => {
-                let window = if let Reply::Bulk(it) = &*reply { Some(&it[..]) } else { None };
+                let window = if let Reply::Bulk(bytes) = &*reply { Some(&bytes[..]) } else { None };
                 conn.finish_window(window);
                 return None;
             }
             // The client would take an error for a part of the reply.
             (Exchange::Window, _) => return conn.disconnect(),
-            // The file was only announced. Or this node's users have lagged, perhaps behind the
-            // client's own ACL DELUSER.
+            // The log has not accepted the file: this step has only announced it, or this node's
+            // users have lagged, perhaps behind the client's own ACL DELUSER.
             (Exchange::SaveUsers, ClientAnswer::Outcomes(all, _)) if all == [Outcome::Nil] => {
                 if view.now() < conn.launched + conn.request_timeout {
                     let again = NodeRequest::AclFile { saves: true };
@@ -61,7 +62,8 @@ impl Exchange {
             (Exchange::ChangePolicy(others), answer) => {
                 end_policy_change(conn, view, others, reply_of(answer))
             }
-            // After the pages are read: so none holds changes from after a loss of rights.
+            // Check the rights after the pages are read, so that no page holds changes from after
+            // their loss.
             (Exchange::FollowCluster, _) if conn.state.has_other_rights() => {
                 Reply::error(OTHER_RIGHTS)
             }
@@ -72,14 +74,9 @@ impl Exchange {
     }
 }
 
-/// Asks the log for these encoded changes.
-pub(crate) fn propose(commands: Bytes) -> Option<Next> {
-    Some(Next::Ask(Request::Write(commands)))
-}
-
-/// Asks all groups.
-pub(crate) fn ask_groups(request: ListenRequest) -> Option<Next> {
-    Some(Next::Ask(Request::Forwarded(ForwardedRequest::Listen(Box::new(request)))))
+/// The request that goes to all groups.
+pub(crate) fn ask_groups(request: ListenRequest) -> Request {
+    Request::Forwarded(ForwardedRequest::Listen(Box::new(request)))
 }
 
 /// The reply to an administrative change. ACL DELUSER returns the number of deleted users.
@@ -108,7 +105,8 @@ pub(crate) fn configure(conn: &Connection, view: &impl NodeView, changes: &Chang
     view.answer(conn.profile(), &NodeRequest::Configure(changes.clone()))
 }
 
-/// Ends a CONFIG SET whose policy has got this `reply` from the log.
+/// Ends a CONFIG SET whose eviction policy has got this `reply` from the log: applies the remaining
+/// settings, or undoes the earlier ones.
 fn end_policy_change(
     conn: &Connection,
     view: &impl NodeView,

@@ -1,4 +1,5 @@
-//! A connection has one state: what its oldest run, or its request to the node, waits for.
+//! A connection must never block, so each wait for the node is a state. A connection has one such
+//! state: the [`Wait`] of its oldest run (a batch of commands), or of its request to the node.
 //!
 //! Each kind of wait is a small state machine with two steps. `poll` goes on as far as it can, and
 //! may ask the shell for a request. `take` takes the answer to that request. Both return the front
@@ -58,10 +59,10 @@ use crate::forwarding::forwarded::ForwardedRequest;
 use crate::node_view::{NodeView, RunKind, Signal};
 use crate::shell::Request;
 
-/// The reply to a command whose wait CLIENT UNBLOCK has ended with an error.
+/// The reply to a blocked command that `CLIENT UNBLOCK … ERROR` has ended.
 const UNBLOCKED: &str = "UNBLOCKED client unblocked via CLIENT UNBLOCK";
 
-/// The reply to a command whose user has got other rights while it waited.
+/// The reply to a command whose user's permissions have changed while it waited.
 const OTHER_RIGHTS: &str = "NOPERM the rights of this user have changed: ask again";
 
 /// What a connection waits for.
@@ -70,7 +71,7 @@ pub(crate) enum Wait {
     /// The connection takes its next requests.
     #[default]
     Idle,
-    /// The wait has left the connection for one of its steps: see [`Connection::step`].
+    /// A placeholder while [`Connection::step`] has moved the real wait out of the connection.
     Stepping,
     /// The connection closes without a reply.
     Closing,
@@ -102,7 +103,7 @@ pub(crate) enum Wait {
 }
 
 impl Wait {
-    /// The wait of a run that was sent early in this way.
+    /// The wait of an early run whose request is sent already.
     pub fn for_answer(way: &SentAs) -> Wait {
         match way {
             SentAs::ReadIndex => Wait::Read(ReadWait::Strong),
@@ -243,7 +244,8 @@ impl Connection {
         None
     }
 
-    /// Begins the turn of a run that was launched early, and may have its answer already.
+    /// Begins the turn of an early run: one that was launched, and perhaps sent and answered, while
+    /// older runs were waiting.
     pub(super) fn resume(&mut self, view: &impl NodeView) -> Option<Next> {
         let phase = self.runs.resume();
         self.forbid_caching_linked();
@@ -274,12 +276,13 @@ impl Connection {
         Some(Next::Ask(Request::Forwarded(ForwardedRequest::Window(id, self.profile().protocol))))
     }
 
-    /// Lets the client get its earlier replies before it waits.
+    /// Returns `wait`, or a flush if the client has yet to get earlier replies.
     pub(super) fn after_flush(&mut self, wait: Next) -> Next {
         if self.responder.new_output() == 0 {
             return wait;
         }
-        // A client that does not read would miss its turn, and hold up the queue.
+        // A client that does not read would miss its turn for working memory, and hold up the
+        // queue.
         self.memory_place.leave();
         Next::Flush
     }
@@ -289,8 +292,8 @@ impl Connection {
         Some(self.after_flush(Next::Wait(until)))
     }
 
-    /// Sleeps while another thread works for the client. That work has time-outs of its own, so the
-    /// time only has to be far.
+    /// Sleeps while another thread works for the client. That thread has time-outs of its own, so
+    /// any distant time will do.
     fn sleep_until_woken(&mut self, view: &impl NodeView) -> Option<Next> {
         self.sleep_until(view.now() + self.request_timeout)
     }
@@ -307,7 +310,7 @@ impl Connection {
         self.begin_wait(Wait::Closing)
     }
 
-    /// Counts the time of a wait that has just given its result to the connection.
+    /// Adds the time of a wait that has just ended to the statistics of its commands.
     fn done(&mut self, view: &impl NodeView) -> Option<Next> {
         self.note_time(view);
         None
@@ -326,8 +329,9 @@ impl Connection {
         self.finish_ask(if is_error { Reply::error(UNBLOCKED) } else { reply });
     }
 
-    /// True if this refusal closes the connection instead. Only that makes a client of Sentinel ask
-    /// for the master again, and a worker of Celery even exits after an error.
+    /// True if the connection closes instead of replying with this error. Only a closed connection
+    /// makes a Sentinel client look for the master again, and a Celery worker even exits after an
+    /// error.
     fn must_rediscover(&self, view: &impl NodeView, unserved: Unserved) -> bool {
         unserved == Rejected::NoQuorum.into() && view.must_rediscover(self.profile())
     }
@@ -341,7 +345,7 @@ impl Connection {
     }
 }
 
-/// True if the node `lags`. Its next [`Signal::Progress`] then wakes the client.
+/// True if the node `lags`. In that case its next [`Signal::Progress`] wakes the client.
 #[inline]
 fn must_await_progress(view: &impl NodeView, lags: impl Fn() -> bool) -> bool {
     if !lags() {
@@ -352,7 +356,8 @@ fn must_await_progress(view: &impl NodeView, lags: impl Fn() -> bool) -> bool {
     lags()
 }
 
-/// The time for a client that waits. If CLIENT UNBLOCK or a stop ends its wait, its time is over.
+/// The time to compare with a wait's deadline. After CLIENT UNBLOCK, or while the node stops, it
+/// lies after every deadline.
 fn waiting_time(view: &impl NodeView) -> Now {
     if view.is_stopping() || view.unblocked().is_some() { Now(u64::MAX) } else { view.now() }
 }

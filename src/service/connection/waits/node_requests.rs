@@ -9,7 +9,7 @@ use nodesync_base::types::glob::Glob;
 use nodesync_protocol::{NodeRequest, Reply};
 
 use super::events::{AwaitedEvent, add_key_sizes, await_master};
-use super::exchange::{Exchange, ask_groups, configure, propose};
+use super::exchange::{Exchange, ask_groups, configure};
 use super::popping::PopWait;
 use super::psync::PsyncWait;
 use super::rdb::RdbTransfer;
@@ -74,33 +74,38 @@ impl Wait {
                 Wait::Pop(Box::new(PopWait::new(pop, view.now(), timeout, is_strong)))
             }
             NodeRequest::Changes { .. } => return self.begin_changes(conn, view, request),
-            NodeRequest::Rdb(it) => return self.after_read(Wait::Rdb(RdbTransfer::new(it))),
-            NodeRequest::Psync(it) => return self.after_read(Wait::Psync(PsyncWait::new(*it))),
+            NodeRequest::Rdb(content) => {
+                return self.after_read(Wait::Rdb(RdbTransfer::new(content)));
+            }
+            NodeRequest::Psync(psync) => {
+                return self.after_read(Wait::Psync(PsyncWait::new(*psync)));
+            }
             NodeRequest::Save { waits, .. } => match view.answer(conn.profile(), &request) {
                 Reply::Integer(number) => Wait::Event(AwaitedEvent::Save(number, waits)),
                 error => return conn.reply(view, error),
             },
             NodeRequest::ChangeUsers(commands) | NodeRequest::Follow(commands) => {
-                return self.exchange(Exchange::Administer, propose(commands));
+                return self.exchange(Exchange::Administer, Request::Write(commands));
             }
             NodeRequest::AclFile { saves } => {
                 let purpose = if saves { Exchange::SaveUsers } else { Exchange::Administer };
                 return match view.answer(conn.profile(), &request) {
-                    Reply::Bulk(it) => self.exchange(purpose, propose(it.to_vec().into())),
+                    Reply::Bulk(commands) => {
+                        self.exchange(purpose, Request::Write(commands.to_vec().into()))
+                    }
                     error => conn.reply(view, error),
                 };
             }
             NodeRequest::ChangePolicy { command, others } => {
                 configure(conn, view, &others.before);
-                return self.exchange(Exchange::ChangePolicy(others), propose(command));
+                return self.exchange(Exchange::ChangePolicy(others), Request::Write(command));
             }
             NodeRequest::MoveSlots(_) if !has_groups(view) => {
                 return conn.reply(view, Reply::error(ONE_GROUP));
             }
             NodeRequest::MoveSlots(step) => {
                 let forwarded = ForwardedRequest::Write(RoutedCommand::decode_all(&step));
-                let ask = Some(Next::Ask(Request::Forwarded(forwarded)));
-                return self.exchange(Exchange::Administer, ask);
+                return self.exchange(Exchange::Administer, Request::Forwarded(forwarded));
             }
             NodeRequest::Sentinel(asked) if asked.chooses_node() => {
                 return await_master(conn, view, request);
@@ -131,7 +136,9 @@ impl Wait {
             return self.exchange(Exchange::AskGroups, ask_groups(forwarded));
         }
         let reply = view.answer(conn.profile(), &request);
-        if let (NodeRequest::Track(tracking), true) = (request, reply == Reply::OK) {
+        if reply == Reply::OK
+            && let NodeRequest::Track(tracking) = request
+        {
             conn.state.set_tracking(tracking);
         }
         conn.finish_ask(reply);
@@ -141,6 +148,7 @@ impl Wait {
         conn.done(view)
     }
 
+    /// Begins CHANGES, which reads the feed of this group, or with CLUSTER those of all groups.
     fn begin_changes(
         &mut self,
         conn: &mut Connection,
@@ -172,26 +180,26 @@ impl Wait {
             return self.exchange(Exchange::FollowCluster, ask_groups(forwarded));
         }
         let pattern = pattern.map(|pattern| Glob::new(&pattern));
-        let following =
+        let cursor =
             ChangesCursor { database, since, count, pattern, in_commands, deadline, group: None };
-        *self = Wait::Event(AwaitedEvent::Change(Box::new(following)));
+        *self = Wait::Event(AwaitedEvent::Change(Box::new(cursor)));
         None
     }
 
-    /// Begins a wait with a ReadIndex.
+    /// Begins a wait whose first request is a ReadIndex.
     fn after_read(&mut self, wait: Wait) -> Option<Next> {
         *self = wait;
         Some(Next::Ask(Request::Read))
     }
 
-    fn exchange(&mut self, exchange: Exchange, ask: Option<Next>) -> Option<Next> {
+    fn exchange(&mut self, exchange: Exchange, request: Request) -> Option<Next> {
         *self = Wait::Exchange(exchange);
-        ask
+        Some(Next::Ask(request))
     }
 }
 
-/// The request that answers a request for all groups, if it is one of PUBSUB, or CONFIG SET of
-/// `notify-keyspace-events`. The latter is done here, and only its reply waits.
+/// The request to all groups that PUBSUB needs, or CONFIG SET of `notify-keyspace-events`. CONFIG
+/// SET takes effect in this function, and only its reply waits. `None` for other commands.
 fn for_all_groups(
     conn: &Connection,
     view: &impl NodeView,

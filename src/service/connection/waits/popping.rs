@@ -1,7 +1,8 @@
-//! The wait of BLPOP and its relatives.
+//! The wait of BLPOP, BLMOVE, XREAD BLOCK and the other commands that block on keys. All are called
+//! *pops* here, although XREAD only reads.
 //!
-//! An element that is there is popped by an ordinary write. Otherwise the client joins the queues
-//! of its keys, and the node pops for it: see [`pops`](crate::blocking::pops).
+//! If an element is there, an ordinary write pops it. Otherwise the client joins the wait queues of
+//! its keys, and the node pops for it once an element arrives: see [`pops`](crate::blocking::pops).
 
 use std::mem;
 use std::sync::Arc;
@@ -24,8 +25,8 @@ use crate::connection::{Connection, Next};
 use crate::node_view::NodeView;
 use crate::shell::Request;
 
-/// A client whose time is over while a pop for it is under way waits for that outcome, but no
-/// longer than this. Otherwise the element would have to go back. It is enough for a new leader.
+/// A client that times out while a pop for it is in flight waits this much longer for the outcome.
+/// Otherwise the element would have to go back. The time is enough to elect a new leader.
 const WAIT_MAX: Duration = Duration::from_millis(500);
 
 /// Redis's reply to the blocked clients of a master that becomes a replica.
@@ -35,31 +36,33 @@ const BECAME_REPLICA: &str =
 /// A client's blocking pop.
 pub(crate) struct PopWait {
     pop: Arc<BlockingPop>,
-    /// `None`: it waits for ever.
+    /// `None` if the client waits for ever.
     deadline: Option<Now>,
     stage: PopStage,
-    /// True once it has counted as blocked.
+    /// True once the client has been in the wait queues, and has left them to try again.
     has_waited: bool,
-    /// True until the first request of a consumer, which is due also without an element.
+    /// True until XREADGROUP has been proposed. Even without an entry to read, it creates its
+    /// consumer.
     must_ask: bool,
-    /// True until a strong XREAD has asked for a tick.
+    /// True until a strong XREAD has asked for a *tick*: a log entry with the present time, which
+    /// expires keys.
     may_tick: bool,
-    /// True if a source or a fence ends the wait. An XREAD that begins under one waits, as at a
-    /// replica of Redis.
+    /// True if the wait ends once the cluster refuses writes, because it follows a Redis source or
+    /// is fenced. An XREAD that begins in that state keeps waiting, as at a replica of Redis.
     needs_master: bool,
 }
 
 enum PopStage {
-    /// The keys must be looked at. `is_sure` if this node knows all elements that were there when
-    /// the command came.
+    /// The keys must be checked for elements. `is_sure` is true if this node has applied all writes
+    /// from before the command, or need not.
     Look { is_sure: bool },
-    /// A reader thread looks at the cold streams of an XREAD.
+    /// A reader thread runs an XREAD that is slow or needs the disk.
     Reading(Box<RunningRead>),
-    /// It has found no element, and this node's store would not know better.
+    /// The log has found no element, and this node's store cannot tell more.
     Missed,
-    /// The client is in the queues of its keys.
+    /// The client is in the wait queues of its keys.
     Queued(BlockedId),
-    /// Its time is over, but a pop for it is under way. It waits until this time.
+    /// The client has timed out. If a pop for it is in flight, it waits until this time.
     Overdue(BlockedId, Now),
 }
 
@@ -82,13 +85,13 @@ impl PopWait {
         size_of::<PopWait>() + self.pop.own_bytes() + blocked_bytes(&self.pop)
     }
 
-    /// The client's place in the queues of keys, until it has taken the element that it got.
+    /// The client's id in the wait queues, until it has taken the element that it got.
     pub fn blocked_id(&self) -> Option<BlockedId> {
         let (PopStage::Queued(id) | PopStage::Overdue(id, _)) = self.stage else { return None };
         Some(id)
     }
 
-    /// Continues the pop.
+    /// Takes the next step of the pop.
     pub fn poll(&mut self, conn: &mut Connection, view: &impl NodeView) -> Option<Next> {
         match self.stage {
             PopStage::Look { is_sure } => self.look(conn, view, is_sure),
@@ -112,7 +115,7 @@ impl PopWait {
         }
     }
 
-    /// Takes the answer to an attempt, or to a ReadIndex.
+    /// Takes the answer to a proposed pop, or to a ReadIndex.
     pub fn take(
         &mut self,
         conn: &mut Connection,
@@ -134,6 +137,7 @@ impl PopWait {
         None
     }
 
+    /// Checks the keys, and then pops, reads, asks for a ReadIndex or joins the wait queues.
     fn look(&mut self, conn: &mut Connection, view: &impl NodeView, is_sure: bool) -> Option<Next> {
         if self.has_waited && conn.refuse_unpermitted(&self.pop) {
             return count_wait(conn, view);
@@ -145,7 +149,7 @@ impl PopWait {
             }
             return self.read(conn, view);
         }
-        // Its own pop could take an element that is on its way to an earlier client.
+        // A pop of this client could take an element that is on its way to an earlier client.
         if !self.must_ask && is_behind_others(view, &self.pop) {
             return self.join_queues(view, true);
         }
@@ -154,7 +158,7 @@ impl PopWait {
         } else if is_sure {
             self.join_queues(view, false)
         } else {
-            // An element may be in the log that this node has not applied yet.
+            // The log may hold an element that this node has not applied yet.
             Some(Next::Ask(Request::Read))
         }
     }
@@ -183,7 +187,7 @@ impl PopWait {
     fn finish_read(&mut self, conn: &mut Connection, view: &impl NodeView) -> Option<Next> {
         let stage = mem::replace(&mut self.stage, PopStage::Look { is_sure: true });
         let PopStage::Reading(read) = stage else { unreachable!("the caller has matched it") };
-        let Some(result) = read.finish() else { return None };
+        let result = read.finish()?;
         self.end_read(conn, view, result.unwrap_or(Outcome::OUT_OF_MEMORY))
     }
 
@@ -220,12 +224,12 @@ impl PopWait {
         let is_replica = view.store().following.refuses_writes();
         self.needs_master |= !is_replica;
         let has_lost_master = is_replica && self.needs_master;
-        // A pop that is under way may precede the fence in the log. Its client must get the
-        // element, because the log would refuse to put it back.
+        // A pop in flight may precede the fence in the log. Its client must get the element,
+        // because the log would refuse to put it back.
         match view.pop_state(id, has_lost_master) {
             PopState::Popped(popped) => end_with(conn, view, popped),
             PopState::Nothing if has_lost_master => end_at_replica(conn, view),
-            // The client has left its queues, so the pop begins anew.
+            // The node has taken the client out of its queues, so the pop begins anew.
             PopState::Denied => {
                 self.stage = PopStage::Look { is_sure: false };
                 self.has_waited = true;
@@ -238,7 +242,7 @@ impl PopWait {
         }
     }
 
-    /// Replies with the outcome of an attempt. False if that has found nothing.
+    /// Replies with the outcome of an attempt. False if the attempt has found nothing.
     fn finish_unless_nil(
         &mut self,
         conn: &mut Connection,
@@ -247,7 +251,7 @@ impl PopWait {
     ) -> bool {
         match outcome {
             Outcome::Nil => {}
-            // From now on `$` means this moment.
+            // XREAD has resolved `$` to these ids. Later attempts read after them.
             Outcome::Names(ids) => self.pop = Arc::new(self.pop.behind(&ids)),
             outcome => {
                 if self.has_waited {
@@ -261,7 +265,7 @@ impl PopWait {
     }
 }
 
-/// Ends the wait with what the node has popped.
+/// Ends the wait with the element that the node has popped for the client.
 fn end_with(conn: &mut Connection, view: &impl NodeView, popped: Popped) -> Option<Next> {
     // The element may announce a change of keys that the client caches.
     if conn.profile().redirect.is_some() {
@@ -271,14 +275,14 @@ fn end_with(conn: &mut Connection, view: &impl NodeView, popped: Popped) -> Opti
     count_wait(conn, view)
 }
 
-/// Ends a blocking pop whose time is over.
+/// Ends a pop after its time-out, CLIENT UNBLOCK or a stop of the node.
 fn end_without_element(conn: &mut Connection, view: &impl NodeView) -> Option<Next> {
-    // Nil would mean that there was no element. The client can ask another node.
+    // Nil would claim that there was no element. After a close the client can ask another node.
     if view.is_stopping() {
         return conn.disconnect();
     }
     let is_error = view.unblocked() == Some(UnblockMode::WithError);
-    // For all forms alike, also those whose reply is a single element.
+    // All commands get a null array, also those whose usual reply is a single element.
     let nothing = if is_error { Reply::error(UNBLOCKED) } else { Reply::NullArray };
     conn.finish_ask(nothing);
     count_wait(conn, view)
@@ -292,8 +296,9 @@ fn end_at_replica(conn: &mut Connection, view: &impl NodeView) -> Option<Next> {
     count_wait(conn, view)
 }
 
-/// Counts a pop that has waited, without the time of its wait, as Redis does. Nobody may find
-/// the client served and its command not counted.
+/// Counts a pop that has waited, without the time of its wait, as Redis does. The count comes
+/// before the end of the wait, so that INFO never shows the client served but its command
+/// uncounted.
 fn count_wait(conn: &mut Connection, view: &impl NodeView) -> Option<Next> {
     conn.add_time(Duration::ZERO);
     conn.report(view);
@@ -309,8 +314,8 @@ fn is_elsewhere(view: &impl NodeView, pop: &BlockingPop) -> bool {
     is_elsewhere
 }
 
-/// True if the pop takes elements that other clients of this node wait for, and needs another
-/// group.
+/// True if the pop needs another group, and would take elements that other clients of this node
+/// wait for.
 fn is_behind_others(view: &impl NodeView, pop: &BlockingPop) -> bool {
     !pop.only_reads() && is_elsewhere(view, pop) && view.has_blocked_clients(&pop.keys)
 }
@@ -318,7 +323,7 @@ fn is_behind_others(view: &impl NodeView, pop: &BlockingPop) -> bool {
 /// True if the pop is likely to get an element at once, or an error. False while other clients
 /// are blocked on its keys.
 fn may_pop(view: &impl NodeView, pop: &BlockingPop) -> bool {
-    // The search for idle entries takes too long for a client loop.
+    // XREADGROUP with CLAIM searches for idle entries, which takes too long for an event loop.
     if pop.only_reads() || pop.claims() {
         return false;
     }
@@ -333,8 +338,8 @@ fn may_pop(view: &impl NodeView, pop: &BlockingPop) -> bool {
     }
 }
 
-/// True if this node cannot tell whether a pop should wait: another group has its keys, a
-/// transaction has locked one, or the cluster follows a source, and its log would refuse the pop.
+/// True if only the log can tell whether a pop should wait: another group has its keys, a
+/// transaction has locked a key, or the cluster follows a Redis source and would refuse the pop.
 fn needs_log(view: &impl NodeView, pop: &BlockingPop) -> bool {
     let store = view.store();
     let is_refused = if pop.only_reads() {

@@ -1,11 +1,13 @@
-//! The wait of PSYNC, which lasts as long as its connection: a ReadIndex, the RDB file of SYNC
-//! unless the replica can resume, and then the feed of CHANGES from that file's index on.
+//! Serves a Redis replica that has sent PSYNC. This wait lasts as long as its connection: a
+//! ReadIndex, a full copy as an RDB file unless the replica can resume, and then the replication
+//! stream. The stream comes from the *feed*, the node's buffer of recent changes that CHANGES
+//! reads.
 //!
-//! The next part is written only when the socket has taken the last one. So a slow replica holds up
-//! no write: the feed forgets its changes, and the replica is dropped.
+//! The next part is written only when the socket has taken the previous one. So a slow replica
+//! holds up no write: the feed forgets the replica's next changes, and the replica is dropped.
 //!
-//! A tool that sends SYNC gets the same without the line of PSYNC. At a node without a feed its
-//! connection ends after the file.
+//! A *tool* is a client that sends SYNC instead. It gets the same bytes without the `+FULLRESYNC`
+//! line. At a node without a feed, its connection ends after the file.
 
 use std::time::Duration;
 
@@ -22,21 +24,22 @@ use crate::connection::{Connection, Next};
 use crate::feed::{Checkpoint, HistoryId, RedisReplicas, ReplicaStream};
 use crate::node_view::{NodeView, Signal};
 
-/// A replica hears a sign of life after this much silence. By default it gives up after a minute.
+/// A replica gets a keep-alive after this much silence. By default it gives up after a minute.
 const SILENCE_MAX: Duration = Duration::from_secs(1);
 
-/// The changes that one look at the feed takes, besides the rest of their last entry.
+/// The most changes that one read of the feed takes, besides the rest of their last entry.
 const PAGE_CHANGES: usize = 1_000;
 
-/// An acknowledgement has about 60 bytes, so an incomplete request of this length is none.
+/// An acknowledgement has about 60 bytes, so a longer incomplete request is something else.
 const REQUEST_BYTES_MAX: usize = 1 << 10;
 
 const NO_FEED: &str = "this node keeps no changes: it needs --feed-memory, also by CONFIG SET";
 
-/// Each of the two would empty itself for a copy of the other.
+/// If cluster and Redis followed each other, each would empty itself for a copy of the other.
 const IS_FOLLOWING: &str = "this cluster follows a source, so it feeds no replicas";
 
-/// After a switch back, a Redis may restart with `replicaof` still in its configuration.
+/// After a switch back to Redis, that Redis may restart with `replicaof` still in its
+/// configuration.
 const IS_FENCED: &str = "this cluster is fenced, so a full copy could replace newer data";
 
 const IS_FOREIGN: &str = "the replica is the way back of another cluster, and may have the only \
@@ -49,26 +52,27 @@ const IS_BEHIND: &str = "the feed no longer has its next changes: is --feed-memo
 pub(crate) struct PsyncWait {
     asked: Psync,
     handshake: Handshake,
-    /// The time of the latest bytes for it.
-    spoke_at: Now,
+    /// The time at which the latest bytes were sent to the replica.
+    sent_at: Now,
 }
 
-/// How far the reply to PSYNC is.
+/// The progress of the reply to PSYNC.
 enum Handshake {
     /// Nothing is decided yet.
     New,
-    /// The node has prepared a full copy since this time.
+    /// The node has been preparing a full copy since this time.
     Preparing(Now),
-    /// The replica gets this many further bytes of its copy, and then the stream.
+    /// The replica gets `copy_len` further bytes of its copy, and then the stream.
     Done { history: HistoryId, copy_len: u64, stream: ReplicaStream },
 }
 
 impl PsyncWait {
     pub fn new(asked: Psync) -> Box<PsyncWait> {
-        Box::new(PsyncWait { asked, handshake: Handshake::New, spoke_at: Now::default() })
+        Box::new(PsyncWait { asked, handshake: Handshake::New, sent_at: Now::default() })
     }
 
-    /// Takes the ReadIndex, after which the node has every write that was acknowledged before.
+    /// Takes the ReadIndex, after which the node has every write that was acknowledged before
+    /// PSYNC.
     pub fn take(
         &self,
         conn: &mut Connection,
@@ -81,7 +85,7 @@ impl PsyncWait {
         }
     }
 
-    /// Sends what is due.
+    /// Sends the next part of the handshake, the copy or the stream.
     pub fn poll(&mut self, conn: &mut Connection, view: &impl NodeView) -> Option<Next> {
         let is_following = view.store().following.is_following();
         match self.handshake {
@@ -99,7 +103,7 @@ impl PsyncWait {
         }
     }
 
-    /// Keeps the history of a replica whose connection ends, so that it may resume.
+    /// Keeps the replica's position after its connection ends, so that the replica may resume.
     pub fn leave(&self, view: &impl NodeView) {
         if let Handshake::Done { history, .. } = self.handshake {
             view.redis_replicas(|replicas| replicas.end(history, view.now()));
@@ -111,7 +115,7 @@ impl PsyncWait {
         conn.disconnect()
     }
 
-    /// Refuses the replica, or drops it once it has a link.
+    /// Refuses the replica with an error, or closes its connection if the handshake is done.
     fn fail(&self, conn: &mut Connection, view: &impl NodeView, reason: &str) -> Option<Next> {
         let history = match self.handshake {
             Handshake::Done { .. } if self.asked.tool.is_some() => {
@@ -125,16 +129,17 @@ impl PsyncWait {
     }
 
     fn refuse(&self, conn: &mut Connection, view: &impl NodeView, reason: &str) -> Option<Next> {
-        // After this code a replica logs the text, and tries again a second later. After any other
-        // one it falls back to SYNC, and then connects again at once (`syncWithMaster`).
+        // After NOMASTERLINK a replica logs the text, and tries again a second later. After any
+        // other code it falls back to SYNC, and then connects again at once (`syncWithMaster` in
+        // Redis).
         let code = if self.asked.tool.is_some() { "" } else { "NOMASTERLINK " };
         conn.reply(view, Reply::error(format!("{code}{reason}")))
     }
 
-    /// Begins the file of SYNC.
+    /// Begins the RDB file for a tool.
     fn begin_sync(&mut self, conn: &mut Connection, view: &impl NodeView) -> Option<Next> {
         if self.asked.tool != Some(SyncFile::Empty) {
-            (self.handshake, self.spoke_at) = (Handshake::Preparing(view.now()), view.now());
+            (self.handshake, self.sent_at) = (Handshake::Preparing(view.now()), view.now());
             return None;
         }
         let Some(Ok(page)) = view.changes(None, 1) else {
@@ -143,10 +148,10 @@ impl PsyncWait {
         let file = Encoder::new(Vec::new(), self.asked.format, UnixTime::default());
         let file = file.and_then(Encoder::finish).expect("a vector takes all bytes");
         self.link(conn, view, Checkpoint { index: page.next, offset: 0 }, None, 0);
-        self.say(conn, view, &[format!("${}\r\n", file.len()).into_bytes(), file].concat())
+        self.send_bytes(conn, view, &[format!("${}\r\n", file.len()).into_bytes(), file].concat())
     }
 
-    /// Continues the replica's stream if the feed still has it, or else asks for a copy.
+    /// Continues the replica's stream if the feed still has it, or else prepares a full copy.
     fn begin(&mut self, conn: &mut Connection, view: &impl NodeView) -> Option<Next> {
         if RedisReplicas::is_kept_by_other(&self.asked, view.cluster_id()) {
             return self.fail(conn, view, IS_FOREIGN);
@@ -157,20 +162,22 @@ impl PsyncWait {
         };
         if let (Some(start), Some(from), Ok(_)) = (start, &self.asked.from, page) {
             let id = self.link(conn, view, start, Some(from.offset), 0);
-            return self.say(conn, view, format!("+CONTINUE {id}\r\n").as_bytes());
+            return self.send_bytes(conn, view, format!("+CONTINUE {id}\r\n").as_bytes());
         }
         if view.store().following.refuses_writes() {
             return self.fail(conn, view, IS_FENCED);
         }
         let now = view.now();
-        if let Some(reason) = view.redis_replicas(|it| it.recent_failure(&self.asked, now)) {
+        if let Some(reason) =
+            view.redis_replicas(|replicas| replicas.recent_failure(&self.asked, now))
+        {
             return self.fail(conn, view, &reason);
         }
-        (self.handshake, self.spoke_at) = (Handshake::Preparing(now), now);
+        (self.handshake, self.sent_at) = (Handshake::Preparing(now), now);
         None
     }
 
-    /// Begins the history of this connection, and returns its replication id.
+    /// Ends the handshake: registers the replica with the node, and returns its replication id.
     fn link(
         &mut self,
         conn: &mut Connection,
@@ -180,7 +187,8 @@ impl PsyncWait {
         copy_len: u64,
     ) -> String {
         let kept = view.store().following.switchover().kept_replica;
-        let is_kept = kept.is_some_and(|it| it.ends_with(&format!(":{}", self.asked.port)));
+        let is_kept =
+            kept.is_some_and(|address| address.ends_with(&format!(":{}", self.asked.port)));
         let keeper = view.cluster_id().filter(|_| is_kept);
         let (history, id) = view.redis_replicas(|replicas| {
             let client = conn.state.id();
@@ -188,7 +196,7 @@ impl PsyncWait {
             replicas.keep(history, keeper);
             (history, replicas.replication_id(history))
         });
-        // The new names serve as passwords, and a tool needs none of them.
+        // The names of `rename-command` serve as passwords, and a tool needs none of them.
         let renames = if self.asked.tool.is_some() {
             Renames::default()
         } else {
@@ -211,7 +219,8 @@ impl PsyncWait {
         view.answer(conn.profile(), &NodeRequest::Rdb(content))
     }
 
-    /// The replica keeps its data until the node knows that the whole copy can be written.
+    /// Waits until the node knows that the whole copy can be written. Until then the replica keeps
+    /// its data.
     fn await_copy(
         &mut self,
         conn: &mut Connection,
@@ -220,13 +229,13 @@ impl PsyncWait {
     ) -> Option<Next> {
         let now = view.now();
         match self.ask_for_copy(conn, view) {
-            Reply::Null if now >= self.spoke_at + SILENCE_MAX => self.say(conn, view, b"\n"),
+            Reply::Null if now >= self.sent_at + SILENCE_MAX => self.send_bytes(conn, view, b"\n"),
             Reply::Null => conn.sleep_until(now + LOOK_INTERVAL),
             Reply::Array(head) if let [Reply::Integer(index), Reply::Integer(len)] = head[..] => {
                 let start = Checkpoint { index: index.cast_unsigned(), offset: 0 };
                 let id = self.link(conn, view, start, None, len.cast_unsigned());
                 let line = self.asked.tool.map_or(format!("+FULLRESYNC {id} 0\r\n"), |_| "".into());
-                self.say(conn, view, format!("{line}${len}\r\n").as_bytes())
+                self.send_bytes(conn, view, format!("{line}${len}\r\n").as_bytes())
             }
             refusal if self.asked.tool.is_some() => conn.reply(view, refusal),
             Reply::Unserved(unserved) => self.refuse(conn, view, &unserved.to_string()),
@@ -246,20 +255,26 @@ impl PsyncWait {
             (Reply::Bulk(piece), Handshake::Done { history, copy_len, .. }) => {
                 *copy_len -= piece.len() as u64;
                 view.redis_replicas(|replicas| replicas.note_copied(*history, view.now()));
-                self.say(conn, view, &piece)
+                self.send_bytes(conn, view, &piece)
             }
             (Reply::Error(text), _) => self.fail(conn, view, &text),
             _ => self.close(conn, view),
         }
     }
 
-    fn say(&mut self, conn: &mut Connection, view: &impl NodeView, bytes: &[u8]) -> Option<Next> {
+    fn send_bytes(
+        &mut self,
+        conn: &mut Connection,
+        view: &impl NodeView,
+        bytes: &[u8],
+    ) -> Option<Next> {
         conn.responder.put_raw(bytes);
-        self.spoke_at = view.now();
+        self.sent_at = view.now();
         Some(Next::Flush)
     }
 
-    /// Sends one part. The front end then reads, and goes on when the node wakes the client.
+    /// Sends one part of the stream. The front end then reads acknowledgements, and calls again
+    /// when the node wakes the client.
     fn send_stream(&mut self, conn: &mut Connection, view: &impl NodeView) -> Option<Next> {
         let Handshake::Done { history, stream, .. } = &mut self.handshake else {
             unreachable!("the caller has matched it");
@@ -271,7 +286,8 @@ impl PsyncWait {
         view.wake_at(&Signal::Progress);
         if stream.needs_page() {
             let since = Some(stream.written().index);
-            // A tool must not turn the deltas on: they may take half of the feed from CHANGES.
+            // A tool must not make the feed record deltas: they may take half of its memory from
+            // CHANGES.
             let page = match self.asked.tool {
                 Some(_) => view.changes(since, PAGE_CHANGES),
                 None => view.replica_changes(since, PAGE_CHANGES),
@@ -281,7 +297,8 @@ impl PsyncWait {
             };
             stream.take_page(page);
         }
-        // Check the rights after the page is read: so no page holds changes from after their loss.
+        // Check the rights after the page is read, so that no page holds changes from after their
+        // loss.
         if conn.state.has_other_rights() {
             return self.close(conn, view);
         }
@@ -290,7 +307,7 @@ impl PsyncWait {
         // A replica hears nothing from a node without a leader, and so notices that its data may be
         // stale.
         let now = view.now();
-        let is_ping = !has_changes && now >= self.spoke_at + SILENCE_MAX && view.leader().is_some();
+        let is_ping = !has_changes && now >= self.sent_at + SILENCE_MAX && view.leader().is_some();
         if is_ping {
             stream.write_ping(&mut part);
         }
@@ -302,7 +319,7 @@ impl PsyncWait {
             }
         });
         if !part.is_empty() {
-            self.say(conn, view, &part);
+            self.send_bytes(conn, view, &part);
         }
         if let Err(reason) = result {
             return self.fail(conn, view, &reason);
@@ -321,11 +338,13 @@ impl Connection {
         self.state.profile.is_replica = true;
         self.state.profile.revision += 1;
         self.note_time(view);
+        // `finish_ask` has made the connection idle. This makes `step` put the wait back.
         self.wait = Wait::Stepping;
     }
 
-    /// Passes the offsets that a replica has acknowledged to a function. False if it has sent
-    /// anything else: a reply would damage its stream, so the connection must end, as in Redis.
+    /// Passes each offset that the replica has acknowledged to `take`. False if the replica has
+    /// sent anything else: a reply would damage its stream, so the connection must end, as in
+    /// Redis.
     fn take_acknowledgements(&mut self, mut take: impl FnMut(u64)) -> bool {
         loop {
             let len = match self.reader.frame(&mut self.state) {

@@ -1,7 +1,8 @@
-//! The wait of SYNC: a ReadIndex, and then the pieces of an RDB file.
+//! Sends an RDB file to a client, as for SYNC: first a ReadIndex, then the file in pieces.
 //!
-//! The file is no RESP reply, because it lacks the final line break, so it goes to the output as it
-//! is. Once it has begun, only the end of the connection can tell the client of a failure.
+//! The file is no RESP reply, because it lacks the final line break, so its bytes go to the output
+//! unchanged. Once the file has begun, only closing the connection can tell the client of a
+//! failure.
 
 use std::time::Duration;
 
@@ -12,16 +13,16 @@ use crate::completion::ClientAnswer;
 use crate::connection::{Connection, Next};
 use crate::node_view::NodeView;
 
-/// The interval at which the node is asked whether its next piece is ready.
+/// How often the connection asks the node whether the file's next piece is ready.
 pub(crate) const LOOK_INTERVAL: Duration = Duration::from_millis(10);
 
-/// More unread output than any piece has means that the client sends requests instead of reading.
+/// This much unread output is more than any piece: the client sends requests instead of reading.
 const UNREAD_BYTES_MAX: usize = 16 << 20;
 
 /// An RDB file on its way to the client.
 pub(crate) struct RdbTransfer {
     content: RdbContent,
-    /// True once the client has got a byte of it.
+    /// True once a byte of the file is in the output.
     has_begun: bool,
 }
 

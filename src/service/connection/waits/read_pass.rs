@@ -1,6 +1,7 @@
 //! Most reads need only memory, so the connection executes them itself, one after the other, and
 //! encodes each reply at once. Such a *pass* ends at the first read that needs the disk, much time
-//! or more working memory. That read and the later ones stay in their run.
+//! or more working memory. That read and the later ones stay in their run (their batch of
+//! commands).
 
 use nodesync_base::types::{Consumer, Outcome, Rejected, Reserved, Shortage, UnixTime};
 use nodesync_commands::Command;
@@ -19,14 +20,15 @@ pub(crate) struct ReadPass {
     pub is_local: bool,
     /// False if a read that lacks working memory fails.
     pub may_wait: bool,
-    /// True among several groups, where no slot can leave meanwhile.
+    /// True if the caller holds the layout of slots, so that no slot can move to another group.
     pub holds_layout: bool,
+    /// The revision of the full copy from a Redis source, taken before the first read.
     pub copy_revision: u64,
 }
 
 /// The reason why a pass has ended.
 pub(crate) enum PassEnd {
-    /// The session has all replies, or enough for this turn.
+    /// All reads have their replies, or the pass has done enough `work` for one turn.
     Done {
         work: u64,
     },
@@ -35,7 +37,7 @@ pub(crate) enum PassEnd {
     NeedsMemory(Shortage),
 }
 
-/// The working memory of the latest large reply, or the memory for which the next read waits.
+/// The working memory of the latest large reply, or the shortage that the next read must wait out.
 type ReplyMemory = Option<Result<Reserved, Shortage>>;
 
 impl ReadPass {
@@ -75,7 +77,8 @@ impl ReadPass {
                 break;
             }
             done += 1;
-            // Only now, so that an attempt does not count as a use.
+            // Note the access for eviction only here, so that a failed attempt does not count as a
+            // use.
             if touches {
                 store.access_tracker().note(&command, clock);
             }
@@ -117,7 +120,7 @@ impl ReadPass {
         if self.is_local { view.read_local(command, clock) } else { view.read(command, clock) }
     }
 
-    /// Executes one read. The outcome does not count if `memory` becomes a shortage.
+    /// Executes one read. The outcome is void if this sets `memory` to a shortage.
     #[inline(always)]
     fn read_with_memory(
         self,
@@ -131,13 +134,14 @@ impl ReadPass {
         if !store.memory.is_large_read(command, &outcome) {
             return outcome;
         }
-        // The run has gone on, so an earlier reply is copied into the output.
+        // The pass has gone on, so the previous large reply is in the output, and needs no
+        // reservation.
         *memory = None;
         let records = store.view(self.is_local, clock);
         self.keep_memory(records.read_for_client(command, outcome, self.may_wait), memory)
     }
 
-    /// Reserves the memory for the reply to a read that the readers have run.
+    /// Reserves the memory for the reply to a read that a reader thread has run.
     #[inline(never)]
     fn admit_finished(
         self,
@@ -149,7 +153,7 @@ impl ReadPass {
         let budget = store.working_memory();
         let admitted = read.result.and_then(|outcome| {
             let reserved = match outcome.own_bytes() {
-                // Its loads were admitted, and a second attempt would repeat them.
+                // The read's loads were admitted, and a second attempt would repeat them.
                 bytes if read.was_cold && bytes > budget.small_bytes() => {
                     budget.force(Consumer::Reply, bytes)
                 }
@@ -177,10 +181,11 @@ impl ReadPass {
         }
     }
 
-    /// The reason why the outcome that a read has just had is of no use.
+    /// The error that replaces the outcome of a read, if the store has changed under it.
     #[inline(always)]
     fn refusal(self, store: &Store, command: &Command<'_>) -> Option<Rejected> {
-        // This thread has stood still from before the second group until after a move.
+        // The pass began in a cluster of one group. This thread may have stood still while a second
+        // group was added and the key's slot moved there.
         if !self.holds_layout && store.groups.verdict(command) != Verdict::Here {
             return Some(Rejected::Busy);
         }

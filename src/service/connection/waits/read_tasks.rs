@@ -1,8 +1,10 @@
-//! The reads of a run that wait for reader threads.
+//! A read that is slow or *cold* (needs the disk) must not stall the client's thread, so reader
+//! threads run it.
 //!
-//! When a read needs the disk, the cold reads after it begin too, so their waits overlap. Such an
-//! early outcome counts only if its keys are unchanged when its turn comes. The first read needs no
-//! such luck, so each wait brings at least one reply.
+//! A pipeline of cold reads would wait for the disk once for each read. So the cold reads after the
+//! first one begin early, and their waits overlap. An early outcome counts only if its keys are
+//! unchanged when its turn comes. The first read always counts, so each wait brings at least one
+//! reply.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -16,13 +18,13 @@ use crate::cold::write_loads::RepairWait;
 use crate::connection::runs::run::Run;
 use crate::node_view::NodeView;
 
-/// The most later reads that are looked at, …
+/// The most later reads that are checked for an early start.
 const AHEAD_READS_MAX: usize = 256;
 
-/// … the most jobs for them, …
+/// The most reader jobs for early reads.
 const AHEAD_JOBS_MAX: usize = 32;
 
-/// … and the most bytes that they load. Each client may hold this much without a reservation.
+/// The most bytes that early reads load. Each client may hold this much without a reservation.
 const AHEAD_BYTES_MAX: usize = 256 << 10;
 
 /// The assumed length of the pages that a short query loads.
@@ -37,35 +39,36 @@ struct EarlyRead {
     read: RunningRead,
 }
 
-/// The slow and the cold reads of one run.
+/// The slow and the cold reads of one run (a batch of commands).
 #[derive(Default)]
 pub(crate) struct ReadTasks {
-    /// The read whose reply comes next, …
+    /// The read whose reply comes next, while reader threads have it.
     first: Option<RunningRead>,
-    /// … or its outcome, if that has needed no reader after all.
+    /// The outcome of the next read, if it has needed no reader thread after all.
     outcome: Option<Outcome>,
     early: VecDeque<EarlyRead>,
     /// True if the next read has met a damaged block.
     is_damaged: bool,
     repair: RepairWait,
-    /// The time at which the readers got the next read, unless that may scan for any time.
+    /// The time at which the reader threads got the next read. `None` for a long read, which has no
+    /// time-out.
     pub began: Option<Now>,
-    /// The end of the next read's wait for working memory, which outlasts its attempts.
+    /// The deadline of the next read's wait for working memory, over all its attempts.
     pub memory_until: Option<Now>,
 }
 
-/// A read that the readers have run.
+/// A read that the reader threads have run.
 pub(crate) struct FinishedRead {
-    /// Its outcome, or the working memory that it has lacked.
+    /// The outcome, or the working memory that the read has lacked.
     pub result: Result<Outcome, Shortage>,
     pub was_cold: bool,
 }
 
 impl ReadTasks {
-    /// Begins the next read of the session, and the cold ones after it. Returns their jobs.
+    /// Begins the next read of the run, and the cold reads after it. Returns their jobs.
     ///
     /// # Errors
-    /// Other requests hold the memory for its values, and it `may_wait`.
+    /// Other requests hold the memory for the read's values, and the read `may_wait`.
     pub fn begin(
         &mut self,
         run: &Run,
@@ -79,7 +82,7 @@ impl ReadTasks {
         let mut jobs = Vec::new();
         let mut reads = run.reads();
         let Some(first) = reads.next() else { return Ok(jobs) };
-        // The run has tried TYPE as a GET. In this form it needs no value.
+        // The run encodes TYPE as a GET, which has met a cold value. TYPE itself needs no value.
         if matches!(first, Command::Type(_)) {
             self.outcome = Some(records.read(&first));
             return Ok(jobs);
@@ -136,7 +139,7 @@ impl ReadTasks {
         }
     }
 
-    /// True once the readers have done all its jobs.
+    /// True once the reader threads have finished all begun reads.
     pub fn is_ready(&self) -> bool {
         self.first.iter().chain(self.early.iter().map(|it| &it.read)).all(RunningRead::is_ready)
     }
@@ -146,8 +149,8 @@ impl ReadTasks {
         self.memory_until.is_none_or(|until| now < until)
     }
 
-    /// The end of the next read, which has `rest` reads up to the end of its run. `None` if it has
-    /// not run, or must run again.
+    /// The result of the next read, which is `rest` reads from the end of its run. `None` if the
+    /// read has not run, or must run again.
     pub fn take(
         &mut self,
         records: &View<'_>,
@@ -178,7 +181,8 @@ impl ReadTasks {
             self.early.clear();
             return None;
         }
-        // The reads before it have run later, and it must not show an older state than they do.
+        // The reads before this one have run after it, and it must not show an older state than
+        // they do.
         early.read.is_current(records).then_some(early.read)
     }
 
@@ -187,7 +191,7 @@ impl ReadTasks {
         std::mem::take(&mut self.is_damaged).then_some(RepairWait::PAUSE)
     }
 
-    /// About the memory of the early outcomes.
+    /// An estimate of the memory of the early outcomes.
     pub fn own_bytes(&self) -> usize {
         self.early.iter().map(|early| early.bytes).sum()
     }

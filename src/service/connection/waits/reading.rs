@@ -1,4 +1,9 @@
-//! The wait of a run that only reads.
+//! Takes a run (a batch of commands) that only reads to its replies. Strong reads first need a
+//! ReadIndex (thesis §6.4); eventual reads do not. `read_pass` then executes them on the client's
+//! thread. The other states wait for whatever has stopped that pass.
+//!
+//! A key is *overdue* if it has expired by this node's clock, but not yet by the log's time. A
+//! strong read of such a key first needs a *tick*: a log entry that carries the present time.
 
 use std::borrow::Cow;
 
@@ -16,34 +21,35 @@ use crate::node_view::{NodeView, RunKind, has_groups};
 use crate::shell::Request;
 use crate::write_chunks::CHUNK_WORK_MAX;
 
-/// A run of reads that is not executed yet.
+/// The state of a run whose reads are not all executed yet.
 pub(crate) enum ReadWait {
     /// Eventual reads, which see this node's undrained writes too.
     Local,
     /// Strong reads need a ReadIndex (thesis §6.4), or the outcomes of other groups.
     Strong,
-    /// They have met an overdue key, and need a tick.
+    /// The reads may meet an overdue key, and need a tick.
     Tick,
     /// The first read waits until other requests have freed memory. Its ReadIndex stays valid.
     Memory { shortage: Shortage, is_local: bool, until: Now },
-    /// Reader threads work on the next reads. Or the first one waits for a repair, until this time.
+    /// Reader threads work on the next reads. Or the first read has met a damaged block, and waits
+    /// for its repair until `retry_at`.
     Readers { is_local: bool, retry_at: Option<Now> },
-    /// KEYS or SCAN, in turns.
+    /// KEYS or SCAN walks through the store, and yields to other clients between its turns.
     Walk(Box<RunningWalk>),
 }
 
-/// A walk, with the revisions of the store when it began.
+/// A walk through the store, with the store's revisions at its start.
 pub(crate) struct RunningWalk {
     walk: Walk,
     is_local: bool,
     layout_revision: u64,
     copy_revision: u64,
-    /// The end of its wait for working memory, if an earlier attempt has lacked some.
+    /// The deadline of the wait for working memory, if an earlier attempt has lacked memory.
     memory_until: Option<Now>,
 }
 
 impl ReadWait {
-    /// Executes the reads, or asks for what they need first.
+    /// Executes the reads, or first asks for a ReadIndex, a tick or another group.
     #[inline]
     pub fn poll(&mut self, conn: &mut Connection, view: &impl NodeView) -> Option<Next> {
         match self {
@@ -51,7 +57,7 @@ impl ReadWait {
                 view.count(RunKind::LocalRead);
                 self.execute(conn, view, true, true).unwrap_or_else(|| forward(conn, view, true))
             }
-            // All reads of a run had arrived when its first ones asked.
+            // One ReadIndex serves the whole run: all its reads had arrived before the request.
             ReadWait::Strong if conn.has_read_index => self.take(conn, view, ClientAnswer::MayRead),
             ReadWait::Strong => {
                 view.count(RunKind::Read);
@@ -65,7 +71,7 @@ impl ReadWait {
                 self.await_memory(conn, view, shortage, is_local, until)
             }
             ReadWait::Walk(running) => match running.advance(conn, view) {
-                Ok(polled) => polled,
+                Ok(next) => next,
                 Err((shortage, until)) => {
                     *self = ReadWait::Memory { shortage, is_local: running.is_local, until };
                     queue_for_memory(conn, view, shortage);
@@ -76,12 +82,13 @@ impl ReadWait {
                 conn.sleep_until(*at)
             }
             ReadWait::Readers { .. }
-                if conn.read_tasks.as_ref().is_some_and(|it| !it.is_ready()) =>
+                if conn.read_tasks.as_ref().is_some_and(|tasks| !tasks.is_ready()) =>
             {
                 await_readers(conn, view)
             }
             &mut ReadWait::Readers { is_local, .. } => {
-                let may_wait = conn.read_tasks.as_ref().is_none_or(|it| it.may_wait(view.now()));
+                let may_wait =
+                    conn.read_tasks.as_ref().is_none_or(|tasks| tasks.may_wait(view.now()));
                 self.execute(conn, view, is_local, may_wait).unwrap_or_else(|| restart(conn))
             }
         }
@@ -106,7 +113,7 @@ impl ReadWait {
                 conn.has_read_index = true;
                 return self.execute(conn, view, false, true).unwrap_or_else(|| restart(conn));
             }
-            // They may be those of the first reads only. The others become new work.
+            // The outcomes may cover only the first reads. The others become the rest of the run.
             ClientAnswer::Outcomes(outcomes, _) => conn.finish_reads(outcomes),
             answer => {
                 conn.note_unserved(view, answer.unserved());
@@ -116,7 +123,7 @@ impl ReadWait {
         conn.done(view)
     }
 
-    /// Does the reads, or begins a walk through the store. `None` if this group does not serve
+    /// Executes the reads, or begins a walk through the store. `None` if this group does not serve
     /// them. A read that lacks working memory fails, unless it `may_wait`.
     fn execute(
         &mut self,
@@ -126,12 +133,12 @@ impl ReadWait {
         may_wait: bool,
     ) -> Option<Option<Next>> {
         let store = view.store();
-        // No slot leaves while the reads run.
+        // Hold the layout, so that no slot leaves while the reads run.
         let layout = store.groups.hold_layout();
         if layout.as_ref().is_some_and(|layout| !serves_all(layout, &encoded(conn))) {
             return None;
         }
-        // Nor is a key locked: a transaction that has locked one may be committed already.
+        // Strong reads must not pass a locked key: its transaction may be committed already.
         let locks = (layout.is_some() && !is_local).then(|| store.groups.locks.read());
         if locks.as_ref().is_some_and(|locks| locks.block_any(&encoded(conn))) {
             return None;
@@ -151,31 +158,35 @@ impl ReadWait {
         }
         track_reads(view, &conn.run().keys);
         conn.forbid_caching_linked();
-        // A single short read has too few keys.
+        // A single short read has too few keys to gain from a prefetch.
         if (conn.run().command_count() > 1 || !conn.run().has_short_reads())
             && conn.read_tasks.is_none()
         {
             view.prefetch(conn.run().unanswered());
         }
         let pass = ReadPass { is_local, may_wait, holds_layout: layout.is_some(), copy_revision };
-        let polled = match pass.run(conn, view) {
+        let next = match pass.run(conn, view) {
             PassEnd::Done { work: ..CHUNK_WORK_MAX } => None,
             PassEnd::Done { .. } => Some(Next::Yield),
             PassEnd::NeedsMemory(shortage) => self.lack_memory(conn, view, shortage, is_local),
             PassEnd::NeedsReader => {
                 let position =
                     ReadPosition { layout: layout.as_deref(), obeys_locks: locks.is_some() };
-                let (polled, jobs) = self.begin_tasks(conn, view, is_local, position, may_wait);
-                // A job takes these locks itself, and runs on this thread if the node has no other.
+                let (next, jobs) = self.begin_tasks(conn, view, is_local, position, may_wait);
+                // A job takes these locks itself, and runs on this thread if the node has no reader
+                // threads.
                 drop((locks, layout));
-                jobs.into_iter().for_each(|job| view.submit_read(job));
-                return Some(polled);
+                for job in jobs {
+                    view.submit_read(job);
+                }
+                return Some(next);
             }
         };
         conn.note_time(view);
-        Some(polled)
+        Some(next)
     }
 
+    /// Queues the next read for the working memory that it lacks.
     #[cold]
     fn lack_memory(
         &mut self,
@@ -185,14 +196,17 @@ impl ReadWait {
         is_local: bool,
     ) -> Option<Next> {
         let until = view.now() + conn.request_timeout;
-        let until =
-            conn.read_tasks.as_mut().map_or(until, |it| *it.memory_until.get_or_insert(until));
+        let until = conn
+            .read_tasks
+            .as_mut()
+            .map_or(until, |tasks| *tasks.memory_until.get_or_insert(until));
         *self = ReadWait::Memory { shortage, is_local, until };
         queue_for_memory(conn, view, shortage);
         Some(Next::Yield)
     }
 
-    /// Captures the next read for the readers, and returns their jobs. Its ReadIndex stays valid.
+    /// Prepares the next read for the reader threads, and returns their jobs. The read's ReadIndex
+    /// stays valid.
     #[inline(never)]
     fn begin_tasks(
         &mut self,
@@ -217,7 +231,7 @@ impl ReadWait {
         (None, jobs)
     }
 
-    /// Reads again when its turn in the queue has come, or at `until`.
+    /// Reads again when the client has its turn in the queue for working memory, or at `until`.
     #[cold]
     fn await_memory(
         &mut self,
@@ -228,9 +242,9 @@ impl ReadWait {
         until: Now,
     ) -> Option<Next> {
         // The last attempt may use the whole budget. If clients that do not read hold the rest,
-        // that takes them above `--max-client-memory`.
+        // this takes them above `--max-client-memory`.
         let may_wait = waiting_time(view) < until;
-        // It has left the queue to write its earlier replies.
+        // The client has left the queue to write its earlier replies.
         if may_wait && !conn.memory_place.is_waiting() {
             queue_for_memory(conn, view, shortage);
         }
@@ -239,22 +253,23 @@ impl ReadWait {
         }
         view.end_wait();
         let unanswered = conn.run().unanswered().len();
-        let polled = self.execute(conn, view, is_local, may_wait);
+        let next = self.execute(conn, view, is_local, may_wait);
         if let ReadWait::Walk(running) = self {
-            // Only its end shows whether it fits, so it keeps its place and its time-out.
+            // Only the end of a walk shows whether its reply fits, so the walk keeps its place in
+            // the queue and its deadline.
             running.memory_until = Some(if may_wait { until } else { view.now() });
-        } else if conn.is_idle() || !matches!(polled, Some(Some(Next::Yield))) {
+        } else if conn.is_idle() || !matches!(next, Some(Some(Next::Yield))) {
             conn.memory_place.leave();
         }
-        // Another request was faster.
-        if let ReadWait::Memory { until: next, .. } = self
+        // Another request has taken the memory first. The same read keeps its deadline.
+        if let ReadWait::Memory { until: deadline, .. } = self
             && conn.run().unanswered().len() == unanswered
         {
-            *next = until;
+            *deadline = until;
         }
-        match polled {
+        match next {
             Some(_) if conn.is_idle() => Some(Next::Yield),
-            Some(polled) => polled,
+            Some(next) => next,
             None => restart(conn),
         }
     }
@@ -264,7 +279,7 @@ fn queue_for_memory(conn: &mut Connection, view: &impl NodeView, shortage: Short
     view.store().working_memory().wait(shortage, &mut conn.memory_place, &view.waker());
 }
 
-/// Waits for the readers, or refuses the rest of the run if the disk hangs.
+/// Waits for the reader threads, or refuses the rest of the run if the disk hangs.
 fn await_readers(conn: &mut Connection, view: &impl NodeView) -> Option<Next> {
     let now = view.now();
     let until =
@@ -280,7 +295,7 @@ fn await_readers(conn: &mut Connection, view: &impl NodeView) -> Option<Next> {
 }
 
 impl RunningWalk {
-    /// Continues for one turn. An error is the shortage to wait for, and the end of that wait.
+    /// Continues for one turn. An error is the shortage to wait for, and the deadline of that wait.
     fn advance(
         &mut self,
         conn: &mut Connection,
@@ -299,7 +314,7 @@ impl RunningWalk {
             }
         };
         conn.memory_place.leave();
-        // Slots may have gone meanwhile.
+        // Slots may have moved to another group during the walk.
         if store.layout_revision() != self.layout_revision {
             return Ok(forward(conn, view, false));
         }
@@ -310,17 +325,18 @@ impl RunningWalk {
     }
 }
 
-/// Begins reads anew after a slot has gone or a key was locked. They then find that out.
+/// Begins the reads anew, because a slot has moved or a key was locked. The new attempt forwards
+/// them if that is still so.
 fn restart(conn: &mut Connection) -> Option<Next> {
     conn.has_read_index = false;
     conn.read_tasks = None;
     conn.begin_wait(Wait::Launched)
 }
 
-/// Sends the reads to their groups.
+/// Forwards the reads to the groups that own their keys.
 fn forward(conn: &mut Connection, view: &impl NodeView, is_eventual: bool) -> Option<Next> {
     track_reads(view, &conn.run().keys);
-    // Later reads must not see an older state than these.
+    // Later reads need a new ReadIndex, or they could see an older state than these reads.
     conn.has_read_index = false;
     conn.read_tasks = None;
     let mut commands = RoutedCommand::decode_all(&conn.run().for_other_group().into());
@@ -341,7 +357,7 @@ pub(crate) fn are_served(view: &impl NodeView, reads: &[u8]) -> bool {
     !has_groups(view) || store.groups.serves(reads) && !store.groups.locks.is_blocked(reads)
 }
 
-/// The encoded reads under way.
+/// The unanswered reads, encoded. This includes a scan, which the run keeps apart.
 fn encoded(conn: &Connection) -> Cow<'_, [u8]> {
     match conn.run().unlogged() {
         Some(command) => command.to_vec().into(),
@@ -349,7 +365,7 @@ fn encoded(conn: &Connection) -> Cow<'_, [u8]> {
     }
 }
 
-/// True if the reads under way may meet an overdue key.
+/// True if the unanswered reads may meet an overdue key.
 #[inline]
 fn meets_overdue(conn: &Connection, view: &impl NodeView) -> bool {
     let overdue = view.store().overdue();

@@ -1,10 +1,12 @@
-//! Proposes some commands of a request again. Its wait sees only their final outcomes.
+//! Some commands of a proposal may come back undone. The connection proposes them again, so that
+//! its wait sees only final outcomes. There are three causes:
 //!
-//! - The log has sent them back, with a [`StopReason`]. Among several groups the router sends such
-//!   commands again instead, because their owner may have changed.
-//! - A leader without memory or disk space refuses a whole proposal. Its reads and deletions must
-//!   be done.
-//! - An entry is void. The damage is known by now, so only the commands that need it fail.
+//! - The log has *sent them back*: it has skipped them, and given a [`StopReason`]. In a cluster of
+//!   several groups the group router retries them instead, because their owner may have changed.
+//! - A leader without memory or disk space has refused the whole proposal. Its reads and deletions
+//!   must still be done.
+//! - Their entry was void, because it met a damaged value. The damage is known by now, so in a
+//!   second attempt only the commands that need that value fail.
 
 use std::time::Duration;
 
@@ -16,6 +18,7 @@ use nodesync_commands::Command;
 use super::waiting_time;
 use crate::batching::coalescer::WHOLE_ENTRY;
 use crate::completion::ClientAnswer;
+use crate::connection::runs::in_flight::is_sent_back;
 use crate::connection::{Connection, Next};
 use crate::forwarding::forwarded::with_bytes;
 use crate::forwarding::retry::RetrySchedule;
@@ -28,7 +31,7 @@ const ALONE_AFTER: Duration = Duration::from_millis(250);
 
 /// A request of which some commands are not done yet.
 pub(crate) struct Retry {
-    /// One for each command. The pending commands are `Elsewhere`.
+    /// One outcome for each command. A pending command is `Elsewhere`, which holds its encoding.
     outcomes: Vec<Outcome>,
     /// The entry of the latest outcomes; 0 if there is none.
     entry: Index,
@@ -36,7 +39,8 @@ pub(crate) struct Retry {
     propose_at: Now,
     /// The time at which a command was last done.
     progress_at: Now,
-    /// True after a refusal, which the writes of other clients in the proposal may have caused.
+    /// True if the pending commands get an entry of their own. The writes of other clients in the
+    /// same proposal may have caused a refusal.
     is_alone: bool,
     schedule: RetrySchedule,
 }
@@ -56,7 +60,7 @@ impl Retry {
             return conn.sleep_until(self.propose_at);
         }
         debug_assert!(self.pending().next().is_some(), "a retry ends with its last command");
-        // An invalidation may have ended the tracking of a key that is only read now.
+        // An invalidation may have ended the tracking of a key that this attempt reads.
         conn.forbid_caching();
         let commands = self.pending().collect::<Vec<_>>().concat();
         Some(Next::Ask(Request::Write(commands.into())))
@@ -67,8 +71,8 @@ impl Retry {
         if self.is_alone { WHOLE_ENTRY } else { self.pending().count() }
     }
 
-    /// Takes the answer to the pending commands. Returns that to the whole request once none is
-    /// pending.
+    /// Takes the answer to the pending commands. Returns the answer to the whole request once no
+    /// command is pending.
     pub fn take(
         &mut self,
         conn: &mut Connection,
@@ -82,12 +86,13 @@ impl Retry {
                 if let Some(own) = &mut conn.own_changes {
                     own.push(ChangeSource::Entry(earlier));
                 }
-                let pending = self.outcomes.iter_mut().filter(|it| pending_command(it).is_some());
+                let pending = self.outcomes.iter_mut().filter(|outcome| is_sent_back(outcome));
                 pending.zip(outcomes).for_each(|(pending, outcome)| *pending = outcome);
                 // Each entry has had a reply budget of its own.
                 let memory = &conn.limits().working_memory;
                 let mut budget = ReplyBudget::new(memory);
-                self.outcomes = self.outcomes.drain(..).map(|it| budget.take(it, memory)).collect();
+                self.outcomes =
+                    self.outcomes.drain(..).map(|outcome| budget.take(outcome, memory)).collect();
             }
             answer => self.fail(answer.unserved()),
         }
@@ -96,7 +101,7 @@ impl Retry {
             self.schedule = RetrySchedule::until(now + conn.request_timeout);
         }
         self.schedule_next(now);
-        // The writes of other clients may use up the loads of each entry
+        // The writes of other clients may use up each entry's limit of disk loads
         // (`store/apply/load_limit.rs`).
         self.is_alone |= now.since(self.progress_at) >= ALONE_AFTER;
         let is_done = self.pending().next().is_none();
@@ -105,7 +110,7 @@ impl Retry {
 
     /// Sets the time of the next proposal, or ends the commands whose deadline has passed.
     fn schedule_next(&mut self, now: Now) {
-        // The later commands only wait for the first one.
+        // The first stop reason decides: the later commands only wait for the first one.
         let Some(reason) = self.outcomes.iter().find_map(Outcome::stop_reason) else { return };
         match self.schedule.next_attempt(now, reason) {
             Ok(at) => self.propose_at = at,
@@ -118,7 +123,8 @@ impl Retry {
         self.outcomes.iter().filter_map(pending_command)
     }
 
-    /// Ends the pending commands that this reason concerns.
+    /// Fails the pending commands. A lack of space spares those that add no data, and a void entry
+    /// gets one further attempt alone.
     fn fail(&mut self, unserved: Unserved) {
         let may_have_grown = !self.is_alone || self.pending().any(Command::any_grows);
         if !std::mem::replace(&mut self.is_alone, true) && unserved == Rejected::Unreadable.into() {
@@ -126,7 +132,9 @@ impl Retry {
         }
         let spares_others = unserved.is_lack_of_space() && may_have_grown;
         for outcome in &mut self.outcomes {
-            if pending_command(outcome).is_some_and(|it| !spares_others || Command::any_grows(it)) {
+            if pending_command(outcome)
+                .is_some_and(|command| !spares_others || Command::any_grows(command))
+            {
                 *outcome = Outcome::Failed(Failure::Unserved(unserved));
             }
         }
@@ -135,7 +143,8 @@ impl Retry {
 
 /// The outcomes of refused commands, as if the log had sent each back.
 ///
-/// `None` if the commands bring eventual writes, without which no later command may run.
+/// `None` if undrained eventual writes precede the commands, because no command may run without
+/// them.
 pub(crate) fn sent_back(commands: &[u8], why: Unserved) -> Option<Vec<Outcome>> {
     debug_assert!(matches!(why, Unserved::Rejected(_)), "an unknown write must not go again");
     let outcome = |command: &Command<'_>, bytes: &[u8]| {
@@ -145,7 +154,9 @@ pub(crate) fn sent_back(commands: &[u8], why: Unserved) -> Option<Vec<Outcome>> 
         }
         Outcome::sent_back(bytes, StopReason::of(why))
     };
-    with_bytes(commands).map(|(it, bytes)| it.has_outcome().then(|| outcome(&it, bytes))).collect()
+    with_bytes(commands)
+        .map(|(command, bytes)| command.has_outcome().then(|| outcome(&command, bytes)))
+        .collect()
 }
 
 fn pending_command(outcome: &Outcome) -> Option<&[u8]> {

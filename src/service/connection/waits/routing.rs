@@ -1,6 +1,7 @@
-//! Finds out whether the node's own group serves a write. If not, it becomes a
-//! [`ForwardedRequest`]. That is only a shortcut: the commands that the log finds to be elsewhere
-//! are forwarded too.
+//! In a cluster of several Raft groups, the keys of a write may belong to another group. This file
+//! checks that before the write is proposed, and turns the write into a [`ForwardedRequest`]. The
+//! check is only a shortcut: the log sends back the commands whose slots have moved, and those are
+//! forwarded too.
 
 use bytes::Bytes;
 use nodesync_store::Store;
@@ -9,8 +10,9 @@ use crate::connection::Connection;
 use crate::forwarding::forwarded::{ForwardedRequest, RoutedCommand};
 use crate::shell::Request;
 
-/// Returns the request itself, or its forwarded form. If its outcomes become the replies of the
-/// run, `commands_done` is the number of outcomes before them.
+/// Returns the request itself, or its forwarded form. `commands_done` is set if the request's
+/// outcomes become the replies of the oldest run: it is the number of the run's outcomes before
+/// them.
 pub(crate) fn route(
     conn: &mut Connection,
     store: &Store,
@@ -33,12 +35,13 @@ pub(crate) fn route(
         Request::Forwarded(forwarded) => forwarded,
         request => return request,
     };
-    // This node hears of no change in another group.
+    // This node hears of no change in another group, so it could not invalidate the keys.
     conn.forbid_caching();
     Request::Forwarded(forwarded)
 }
 
-/// Tells the fan-out of a forwarded write which of its commands are eventual.
+/// Marks the *piggybacked* commands of a forwarded write: eventual commands that go through the log
+/// only because they follow a logged write.
 pub(crate) fn with_piggybacked(conn: &mut Connection, request: Request) -> Request {
     let Request::Forwarded(mut request) = request else { return request };
     let positions = conn.note_forwarded();

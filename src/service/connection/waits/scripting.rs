@@ -1,4 +1,6 @@
-//! The wait for a client's job: see [`scripts`](crate::scripts).
+//! A run (a batch of commands) with scripts becomes a *job*. The node's script thread runs the job,
+//! unless its keys belong to another Raft group: then the job is forwarded there. This file submits
+//! the job, and waits for its end.
 
 use nodesync_base::types::{Database, GroupId, Key, KeyState};
 use nodesync_protocol::{Job, JobEnd, JobHandle, RunKeys};
@@ -14,16 +16,16 @@ use crate::forwarding::plan::jobs::JobPlanner;
 use crate::node_view::{NodeView, has_groups};
 use crate::shell::Request;
 
-/// A job at the node's scripts, or in another group.
+/// The wait for a job, which is at the node's script thread or in another group.
 #[derive(Default)]
 pub(crate) struct JobWait {
-    /// The job on its way from one of the two to the other.
+    /// The job while it moves from one of these two places to the other.
     moving: Option<Box<Job>>,
     is_forwarded: bool,
 }
 
 impl JobWait {
-    /// Gives the job to the node's scripts, unless it names a key of another group.
+    /// Submits the job to the script thread, or forwards it if it names a key of another group.
     pub fn poll(&mut self, conn: &mut Connection, view: &impl NodeView) -> Option<Next> {
         let job = match self.moving.take() {
             Some(job) => Job { after: None, handle: JobHandle::default(), ..*job },
@@ -54,7 +56,8 @@ impl JobWait {
             return conn.done(view);
         };
         let end = match *end {
-            // Another group does not know the name of a WATCH. The session has its states by now.
+            // Another group cannot resolve a reference to a WATCH. The run has the key states by
+            // now, so it takes the job back.
             JobEnd::Elsewhere(job) if job.watched.iter().any(|(_, state)| state.is_pending()) => {
                 JobEnd::Returned(job)
             }
@@ -89,7 +92,7 @@ impl JobWait {
     }
 }
 
-/// Gives a job to the node's scripts. `keys` are those of its plain commands.
+/// Gives a job to the script thread. `keys` are the tracked keys of the job's plain commands.
 pub(crate) fn submit(view: &impl NodeView, job: Job, keys: &RunKeys) -> JobHandle {
     // A job shares its entry with other clients, so NOLOOP cannot tell its changes from theirs.
     track_reads(view, keys);
@@ -98,8 +101,8 @@ pub(crate) fn submit(view: &impl NodeView, job: Job, keys: &RunKeys) -> JobHandl
     handle
 }
 
-/// False if the job begins with a script or a bundle that has a key of another group. The thread
-/// for scripts checks each key too, but that costs two wake-ups.
+/// False if the job's first script, or its first *bundle* (steps that travel together), has a key
+/// of another group. The script thread checks each key too, but that costs two wake-ups.
 pub(crate) fn is_served(view: &impl NodeView, job: &mut Job) -> bool {
     let mut is_served = true;
     let store = view.store();
@@ -115,7 +118,7 @@ pub(crate) fn is_served(view: &impl NodeView, job: &mut Job) -> bool {
             };
             planner.choose_bundle(job, job.steps.len());
         }
-        // A command for another group comes back from that thread.
+        // The script thread returns a plain command that belongs to another group.
         if job.begins_with_lone_command() {
             return true;
         }
@@ -124,8 +127,8 @@ pub(crate) fn is_served(view: &impl NodeView, job: &mut Job) -> bool {
     is_served
 }
 
-/// Registers the keys that a job has read. They were not known before it ran, so the client may
-/// have missed a change: it hears of that right after the reply.
+/// Registers the keys that a job has read for CLIENT TRACKING. They were not known before the job
+/// ran, so the client may have missed a change. It gets that invalidation right after the reply.
 fn track(view: &impl NodeView, read: &[(Key, KeyState)]) {
     let names = read.iter().map(|(key, _)| Database::client_key(key.clone())).collect();
     view.track(&RunKeys { read: names, ..RunKeys::default() });

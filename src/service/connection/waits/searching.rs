@@ -1,7 +1,10 @@
-//! The wait of the commands of [`search`](crate::search).
+//! The wait of a search command (FT.SEARCH, FT.DROPINDEX and others). A search thread runs the
+//! query as a job: see [`search`](crate::search). Before the job, a query may need a ReadIndex or
+//! the partial results of all Raft groups. After the job, some commands need writes.
 //!
-//! No entry reads an index. So FT.DROPINDEX with DD asks for the keys page by page, deletes them
-//! like any client, and drops the index last: after a failure the same command deletes the rest.
+//! Applying a log entry never reads an index. So FT.DROPINDEX with DD queries the keys page by
+//! page, deletes them like any client, and drops the index last. After a failure, the same command
+//! deletes the rest.
 
 use std::sync::Arc;
 
@@ -24,36 +27,39 @@ use crate::search::{SearchEnd, SearchJob};
 use crate::shell::Request;
 use crate::write_chunks::DEL_KEYS_MAX;
 
-/// From this many bytes of keys on, an entry that deletes them takes no further one.
+/// A DEL takes no further key once its keys have this many bytes.
 const DELETED_BYTES: usize = 1 << 20;
 
-/// A command of search under way.
+/// A search command that has no reply yet.
 pub(crate) struct SearchWait {
-    /// Its current query.
+    /// The current query. A command may need several.
     call: Arc<SearchCall>,
     stage: SearchStage,
+    /// True once a DEL has succeeded. A later error then means that the command is partly done.
     has_deleted: bool,
+    /// True once the command has tried to renew its temporary index, which it does only once.
     has_renewed: bool,
-    /// True while it computes batches for a cursor whose id the client has not got yet.
+    /// True while the command computes batches for a cursor whose id the client has not got yet.
     opens_cursor: bool,
-    /// The client's reply, while it deletes such a cursor.
+    /// The client's error reply, while the command deletes such a cursor.
     error: Option<Reply>,
 }
 
 enum SearchStage {
-    /// The query may need a ReadIndex, or the shares of all groups.
+    /// The query begins. It may need a ReadIndex, or the partial results of all groups.
     Due,
-    /// Its index may hold an overdue key, so it needs a tick.
+    /// The index may hold a key that has expired by this node's clock. The query needs a *tick*
+    /// first: a log entry with the present time.
     Tick,
-    /// A thread of search has its job.
+    /// A search thread runs the query.
     Job,
-    /// It deletes these keys. Then it goes on with the `next` query, or drops the index.
+    /// The command deletes these keys. Then it runs the `next` query, or drops the index.
     Deleting { keys: Vec<Bytes>, index: Bytes, next: Option<Arc<SearchCall>> },
-    /// It renews this temporary index, since this time.
+    /// The command renews the lifetime of this temporary index. The renewal began at this time.
     Renewing(Bytes, Now),
-    /// It drops this index.
+    /// The command drops this index.
     Dropping(Bytes),
-    /// Its check has found that the index must adopt the fields of an FT.ADD.
+    /// The check before an FT.ADD has found that the index must first adopt the document's fields.
     Adopting,
 }
 
@@ -100,7 +106,8 @@ impl SearchWait {
                 }
                 Some(SearchEnd::Share(_)) => self.enter(SearchStage::Due),
             },
-            // The deletion of a large index is long, so check before each entry.
+            // The deletion of a large index takes long, so check the user's rights before each
+            // entry.
             SearchStage::Deleting { .. } if conn.state.has_other_rights() => {
                 self.end_query(conn, view, Reply::error(OTHER_RIGHTS))
             }
@@ -161,7 +168,8 @@ impl SearchWait {
                         view.store().indexes().note_renewal(index.clone(), *since);
                     }
                     _ if !self.call.query.is_strong => {}
-                    // A query changes nothing, so it is never in doubt.
+                    // A query changes nothing, so its reply must not say that the outcome is
+                    // unknown.
                     Reply::Unserved(Unserved::Unknown(_)) => {
                         return self.end_query(conn, view, Reply::Unserved(Rejected::Busy.into()));
                     }
@@ -188,7 +196,7 @@ impl SearchWait {
     }
 
     fn submit(&mut self, view: &impl NodeView, job: SearchJob) -> Option<Next> {
-        // An eventual session does not wait for an election.
+        // An eventual client does not wait for an election.
         let may_propose = self.call.query.is_strong || view.leader().is_some();
         view.search(job.with_renewal(may_propose && !self.has_renewed));
         self.enter(SearchStage::Job)
@@ -244,7 +252,7 @@ fn meets_overdue(view: &impl NodeView, call: &SearchCall) -> bool {
     store.index_has_overdue(call.query.index(), view.clock())
 }
 
-/// The encoded DEL of the last of these keys, which it removes from them.
+/// Removes the last keys from `keys`, as many as one entry may delete, and encodes their DEL.
 fn take_deletion(keys: &mut Vec<Bytes>, by: Option<String>) -> Bytes {
     let (mut count, mut bytes) = (0, 0);
     while count < keys.len().min(DEL_KEYS_MAX) && bytes < DELETED_BYTES {

@@ -1,6 +1,7 @@
-//! A wait asks the shell for one request, and expects one final answer. This file hides what can
-//! come between the two: a write may need cold values first, its keys may belong to another group,
-//! and the log may send some of its commands back.
+//! A wait asks the shell (the node's Raft replica and its group router) for one request, and
+//! expects one final answer. This file hides the steps between the two: a write may first need
+//! *cold* values from the disk, its keys may belong to another Raft group, and the log may *send
+//! back* some of its commands undone.
 
 use nodesync_base::types::{Index, Rejected};
 use nodesync_commands::Command;
@@ -34,7 +35,8 @@ impl Connection {
                 return None;
             }
         }
-        // Among several clients' writes, neither NOLOOP nor a cancellation could find this one.
+        // The write needs an entry of its own, or neither NOLOOP nor a cancellation could tell it
+        // from the writes of other clients.
         let is_alone = self.own_changes.is_some() || self.profile().cancels_on_close;
         let count = if is_alone { WHOLE_ENTRY } else { self.expected_outcomes(&request) };
         let first_attempt = match &self.wait {
@@ -43,7 +45,8 @@ impl Connection {
         };
         let is_whole_write = matches!(first_attempt, Some(WriteWait::Whole(_)));
         if has_groups(view)
-            // If a slot has left just now, the log sends such a write back.
+            // Such a write is never forwarded. If a slot has just left, the log sends the write
+            // back.
             && !self.has_pending_states()
         {
             let commands_done = first_attempt.map(WriteWait::commands_done);
@@ -131,7 +134,8 @@ impl Connection {
             ClientAnswer::Outcomes(all, _) if has_withheld || has_groups(view) => {
                 all.iter().any(is_sent_back)
             }
-            // A single group sends back all commands after the first one that it sends back.
+            // With one group, the log sends back all commands after the first one that it sends
+            // back.
             ClientAnswer::Outcomes(all, _) => all.last().is_some_and(is_sent_back),
             ClientAnswer::Unserved(_) => true,
             _ => false,
@@ -146,7 +150,7 @@ impl Connection {
     #[cold]
     fn take_partial(&mut self, view: &impl NodeView, mut answer: ClientAnswer<'_>) -> Option<Next> {
         match answer {
-            // Only the run can replace the name of a WATCH by its states.
+            // Only the run can replace an EXEC's reference to a WATCH by the key states.
             ClientAnswer::Outcomes(outcomes, entry) if self.has_pending_states() => {
                 return writing::hand_back(self, view, outcomes, entry);
             }
@@ -186,7 +190,8 @@ impl Connection {
         self.step(|wait, conn| wait.take(conn, view, answer))
     }
 
-    /// Frees the loaded values, and gives withheld commands their errors. True if there are any.
+    /// Frees the loaded values. Commands that were withheld from the proposal because of a damaged
+    /// value get their errors. True if there are such commands.
     #[cold]
     fn end_loads(&mut self, answer: &mut ClientAnswer<'_>) -> bool {
         let Some(loads) = self.loads.take() else { return false };
@@ -196,11 +201,12 @@ impl Connection {
         loads.has_withheld()
     }
 
-    /// Tells a client that tracks keys of the changes before an answer. A follower may have applied
-    /// those changes only during the wait, although their writers had their replies before it.
+    /// Sends a tracking client the invalidations that must precede an answer. A follower may have
+    /// applied those changes only during the wait, although their writers had their replies before
+    /// it.
     #[cold]
     fn invalidate_before_answer(&mut self, view: &impl NodeView, answer: &ClientAnswer<'_>) {
-        // No message may precede the confirmation of its subscription, or enter a file.
+        // No message may precede the confirmation of its subscription, or land inside an RDB file.
         if matches!(self.wait, Wait::Exchange(_) | Wait::Rdb(_) | Wait::Psync(_)) {
             return;
         }
@@ -212,7 +218,7 @@ impl Connection {
             ClientAnswer::Stamped { .. } if owes_one_reply => return,
             _ => NO_OWN_ENTRIES,
         };
-        // The invalidations of a lone write are at their place already: after its reply.
+        // The invalidations of a lone write are already in the right place: after its reply.
         if owes_one_reply {
             own.end = own.start;
         }
@@ -221,7 +227,8 @@ impl Connection {
         self.invalidate_before(view, own, reads_anew);
     }
 
-    /// True if the wait is for a write that only its run can send again.
+    /// True if the wait is for a write that only its run can send again, because it has a WATCH or
+    /// refers to a WATCH in flight.
     #[inline]
     fn has_pending_states(&self) -> bool {
         self.run().has_pending_states() && matches!(self.wait, Wait::Write(_))

@@ -1,4 +1,8 @@
-//! The waits of runs that write: through the log, or as eventual writes that a node stamps.
+//! Takes a run (a batch of commands) that writes to its replies, in one of two ways.
+//!
+//! - [`WriteWait`]: the run goes through the Raft log. A slow run goes in chunks, one entry each.
+//! - [`StampWait`]: the run has only eventual writes, which a node *stamps* with versions. They
+//!   *drain* into the log later.
 
 use bytes::Bytes;
 use nodesync_base::types::{Index, Outcome, Rejected, Unserved};
@@ -18,9 +22,9 @@ use crate::write_chunks::WriteChunks;
 
 /// A run on its way through the log.
 pub(crate) enum WriteWait {
-    /// It is one entry. It keeps its commands for a retry, unless the session has them.
+    /// The run is one entry. This holds its commands for a retry, unless the run still has them.
     Whole(Option<Bytes>),
-    /// It takes long, and goes chunk by chunk.
+    /// The run takes long, so it goes chunk by chunk.
     Chunks(Box<WriteChunks>),
 }
 
@@ -32,7 +36,8 @@ impl WriteWait {
         let run = conn.runs.current_mut();
         let (commands, eventual) = (run.take_batch(keep), run.is_eventual());
         view.count(RunKind::Write);
-        // Before the run enters the log: otherwise a change right after its reads would be missed.
+        // Track the keys before the run enters the log, or a change right after its reads would be
+        // missed.
         conn.track(view);
         let own_len = commands.len();
         let commands = if eventual { with_undrained(conn, view, commands) } else { Ok(commands) };
@@ -53,19 +58,16 @@ impl WriteWait {
             return (WriteWait::Whole(None), hand_back(conn, view, Vec::new(), 0));
         }
         if let Some(mut chunks) = chunks {
-            let polled = match chunks.done(Vec::new()) {
-                Some(refused) => finish(conn, view, refused),
-                None => None,
-            };
-            return (WriteWait::Chunks(chunks), polled);
+            let next = chunks.done(Vec::new()).and_then(|refused| finish(conn, view, refused));
+            return (WriteWait::Chunks(chunks), next);
         }
-        // The first clone allocates, which a short write must not pay for.
-        let is_in_session = conn.run().unanswered().len() == commands.len();
-        let whole = WriteWait::Whole((!is_in_session).then(|| commands.clone()));
+        // The first clone of `Bytes` allocates, which a short write must not pay for.
+        let is_in_run = conn.run().unanswered().len() == commands.len();
+        let whole = WriteWait::Whole((!is_in_run).then(|| commands.clone()));
         (whole, Some(Next::Ask(Request::Write(commands))))
     }
 
-    /// Proposes the next chunk, once it has the permit that it may need.
+    /// Proposes the next chunk. A slow chunk first waits for one of the node's few work permits.
     pub fn poll(&mut self, conn: &mut Connection, view: &impl NodeView) -> Option<Next> {
         let WriteWait::Chunks(chunks) = self else { unreachable!("its answer ends a whole run") };
         if chunks.is_next_long() {
@@ -102,22 +104,19 @@ impl WriteWait {
             own.push(ChangeSource::Entry(entry));
         }
         let all = match self {
-            WriteWait::Whole(_) => Some(outcomes),
-            WriteWait::Chunks(chunks) => chunks.done(outcomes),
+            WriteWait::Whole(_) => outcomes,
+            WriteWait::Chunks(chunks) => chunks.done(outcomes)?,
         };
-        match all {
-            Some(all) => finish(conn, view, all),
-            None => None,
-        }
+        finish(conn, view, all)
     }
 
-    /// The number of outcomes before the latest request.
+    /// The number of commands in the chunks before the latest one.
     pub fn commands_done(&self) -> usize {
         if let WriteWait::Chunks(chunks) = self { chunks.commands_done() } else { 0 }
     }
 
-    /// The commands of a proposal that was refused, as if the log had sent each back. `None` if
-    /// they fail as a whole.
+    /// The outcomes of a refused proposal, as if the log had sent each command back. `None` if the
+    /// commands fail as a whole.
     pub fn as_sent_back(&self, conn: &Connection, why: Unserved) -> Option<Vec<Outcome>> {
         match self {
             WriteWait::Chunks(chunks) => sent_back(chunks.sent(), why),
@@ -169,8 +168,8 @@ fn finish(conn: &mut Connection, view: &impl NodeView, outcomes: Vec<Outcome>) -
     conn.done(view)
 }
 
-/// Ends a write with the outcomes that an entry has decided. The session sends the other commands
-/// again, because it has to fill in the states of their WATCHes.
+/// Ends a write with the outcomes that its entry has decided. The other commands become the rest of
+/// the run, which is sent again with the key states of their WATCHes filled in.
 #[cold]
 pub(crate) fn hand_back(
     conn: &mut Connection,
@@ -178,7 +177,7 @@ pub(crate) fn hand_back(
     mut outcomes: Vec<Outcome>,
     entry: Index,
 ) -> Option<Next> {
-    outcomes.truncate(outcomes.iter().take_while(|it| !is_sent_back(it)).count());
+    outcomes.truncate(outcomes.iter().take_while(|outcome| !is_sent_back(outcome)).count());
     count_out_of_memory(view, &outcomes);
     if let Some(own) = &mut conn.own_changes {
         own.push(ChangeSource::Entry(entry));
@@ -195,11 +194,11 @@ pub(crate) fn count_out_of_memory(view: &impl NodeView, outcomes: &[Outcome]) {
     }
 }
 
-/// Puts the undrained eventual writes to the same keys in front of an eventual session's
-/// commands. Then the commands see in the log what the session has seen on this node.
+/// Puts the undrained eventual writes to the same keys in front of an eventual client's commands.
+/// The commands then see in the log all that the client has seen on this node.
 ///
 /// # Errors
-/// The reason why the request cannot be made now. It is certainly not done.
+/// The request cannot be made now, and is certainly not done.
 fn with_undrained(
     conn: &Connection,
     view: &impl NodeView,
@@ -250,9 +249,10 @@ impl StampWait {
             conn.finish_stamp(Err(self.0.broken_off(answer.unserved())), None);
             return conn.done(view);
         };
-        let Some(existed) = self.0.done(existed.iter().copied()) else { return None };
-        // Each eventual write counts as a change. Without a stamper they have gone to another
-        // group's log instead. A section may not have changed each key that its run writes.
+        let existed = self.0.done(existed.iter().copied())?;
+        // Each stamped write counts as a change. Without a stamping node (`by`), the writes have
+        // gone to another group's log instead. And a part of a run may not have changed each key
+        // that the run writes.
         let is_whole_run = conn.run().command_count() == conn.run().len();
         if by.is_some() && conn.has_tracked_writes() && is_whole_run {
             conn.own_changes = Some(vec![ChangeSource::Other]);
