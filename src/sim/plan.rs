@@ -103,7 +103,7 @@ pub struct Plan {
     pub long_read: Duration,
     /// True if sessions draw on the pool of their store, as in a server. The budgets of most runs
     /// are too small for their requests.
-    pub sessions_share_pool: bool,
+    pub connections_share_pool: bool,
 }
 
 /// The behaviour of all links, as the seed draws it.
@@ -186,7 +186,7 @@ impl Plan {
             has_bulk_load: false,
             keeps_tier_settings: false,
             long_read: Duration::ZERO,
-            sessions_share_pool: false,
+            connections_share_pool: false,
             old_releases: Vec::new(),
         }
     }
@@ -544,7 +544,7 @@ pub fn for_scenario(drawn: Plan, scenario: Scenario, place: usize) -> Plan {
         faults: Vec::new(),
         slow_script_every: 0,
         long_read: Duration::from_secs(if scenario == Scenario::SlowReads { 7 } else { 0 }),
-        sessions_share_pool: scenario == Scenario::MemoryWaits,
+        connections_share_pool: scenario == Scenario::MemoryWaits,
         ..drawn
     }
 }

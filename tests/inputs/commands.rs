@@ -11,17 +11,17 @@ use super::driven::{Driven, replies, request};
 use super::{Case, Seeds};
 
 pub fn run(case: &Case<'_>) -> bool {
-    let mut sessions = [(); 2].map(|()| Driven::new(Limits::default(), None));
-    sessions[1].node.store.borrow_mut().force_cold();
-    sessions[1].node.store.borrow_mut().writer.want_subkeys(true);
-    for session in &sessions {
-        session.node.store.borrow_mut().writer.derive_indexes();
+    let mut clients = [(); 2].map(|()| Driven::new(Limits::default(), None));
+    clients[1].node.store.borrow_mut().force_cold();
+    clients[1].node.store.borrow_mut().writer.want_subkeys(true);
+    for client in &clients {
+        client.node.store.borrow_mut().writer.derive_indexes();
     }
     let mut is_accepted = true;
     for line in case.bytes.split(|byte| *byte == b'\n').filter(|line| !line.is_empty()) {
-        let [warm, cold] = sessions.each_mut().map(|session| ask(session, line));
+        let [warm, cold] = clients.each_mut().map(|client| ask(client, line));
         assert_eq!(warm, cold, "{}", line.escape_ascii());
-        if sessions[0].closed {
+        if clients[0].closed {
             return false;
         }
         assert_eq!(warm.len(), 1, "{}: {warm:?}", line.escape_ascii());
@@ -30,12 +30,12 @@ pub fn run(case: &Case<'_>) -> bool {
     is_accepted
 }
 
-fn ask(session: &mut Driven, line: &[u8]) -> Vec<String> {
+fn ask(client: &mut Driven, line: &[u8]) -> Vec<String> {
     let with_blanks = |word: &[u8]| Vec::from_iter(word.split(|byte| *byte == b'~')).join(&b' ');
     let words = Vec::from_iter(line.split(|byte| *byte == b' ').map(with_blanks));
-    session.receive(&request(&Vec::from_iter(words.iter().map(Vec::as_slice))));
-    session.serve();
-    replies(&std::mem::take(&mut session.output), session.protocol())
+    client.receive(&request(&Vec::from_iter(words.iter().map(Vec::as_slice))));
+    client.serve();
+    replies(&std::mem::take(&mut client.output), client.protocol())
 }
 
 /// The sound inputs are plain text, so the corpus is their only copy.

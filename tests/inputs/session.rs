@@ -344,7 +344,7 @@ impl Prefetching for FakeNode<'_> {
 
 /// Session with its driver and its node.
 struct Conversation<'a> {
-    driver: Connection,
+    connection: Connection,
     node: FakeNode<'a>,
     received: usize,
     output: Vec<u8>,
@@ -377,7 +377,8 @@ impl<'a> Conversation<'a> {
         bytes: &[u8],
         mut piece: impl FnMut(usize) -> usize,
     ) -> Conversation<'a> {
-        let driver = Connection::new(7, Arc::clone(&setting.server_info), Duration::from_secs(1));
+        let connection =
+            Connection::new(7, Arc::clone(&setting.server_info), Duration::from_secs(1));
         let settings = Settings::new(NodeId(5001), vec![NodeId(5001)]);
         let replica =
             Replica::new(Now(0), settings, Recovered::default(), Rng::new(1), &CommandClassifier);
@@ -385,7 +386,7 @@ impl<'a> Conversation<'a> {
         let (status, shared) = (replica.status(), Writer::new().store());
         let node = FakeNode { setting, status, shared, trace, questions, job, is_update };
         let mut conversation =
-            Conversation { driver, node, received: 0, output: Vec::new(), closed: false };
+            Conversation { connection, node, received: 0, output: Vec::new(), closed: false };
         let mut rest = bytes;
         while !rest.is_empty() && !conversation.closed {
             let (now, later) = rest.split_at(piece(rest.len()).min(rest.len()));
@@ -401,14 +402,14 @@ impl<'a> Conversation<'a> {
 
     fn receive(&mut self, mut bytes: &[u8]) {
         while !bytes.is_empty() {
-            let space = self.driver.space();
+            let space = self.connection.space();
             let len = space.len();
             assert!(len >= READ_BYTES, "too little space: {len}");
             let bound = 2 * (self.received + 2 * READ_BYTES);
             assert!(len <= bound, "{len} bytes of space after {} bytes", self.received);
             let len = bytes.len().min(len);
             space[..len].copy_from_slice(&bytes[..len]);
-            self.driver.filled(len);
+            self.connection.filled(len);
             self.received += len;
             bytes = &bytes[len..];
         }
@@ -416,10 +417,10 @@ impl<'a> Conversation<'a> {
 
     fn serve(&mut self) {
         loop {
-            match self.driver.next(&self.node) {
+            match self.connection.next(&self.node) {
                 Next::Read => break self.flush(),
                 Next::Flush => {
-                    assert!(!self.driver.output().is_empty(), "nothing to flush");
+                    assert!(!self.connection.output().is_empty(), "nothing to flush");
                     self.flush();
                 }
                 Next::Close => {
@@ -431,8 +432,8 @@ impl<'a> Conversation<'a> {
                 Next::WaitWhileOpen(_) => break self.flush(),
                 Next::Ask(request) => {
                     let mut answer =
-                        self.node.answer_request(request, self.driver.commands_under_way());
-                    self.driver.complete(&self.node, answer.for_one_client());
+                        self.node.answer_request(request, self.connection.commands_under_way());
+                    self.connection.complete(&self.node, answer.for_one_client());
                 }
             }
         }
@@ -440,9 +441,9 @@ impl<'a> Conversation<'a> {
 
     fn flush(&mut self) {
         let bound = self.node.setting.server_info.limits.output_bytes_max + REPLY_BYTES_MAX;
-        let len = self.driver.output().len();
+        let len = self.connection.output().len();
         assert!(len <= bound, "{len} bytes of output without a flush");
-        self.output.append(&mut self.driver.output().take());
+        self.output.append(&mut self.connection.output().take());
     }
 
     fn check_same(&self, other: &Conversation<'_>, how: &str) {
@@ -482,7 +483,7 @@ impl<'a> Conversation<'a> {
         let (trace, output) = (self.node.trace.borrow().clone(), self.output.clone());
         for more in [&b""[..], b"*1\r\n$4\r\nPING\r\n", b"PING\nSET k v\n"] {
             self.receive(more);
-            assert!(matches!(self.driver.next(&self.node), Next::Close));
+            assert!(matches!(self.connection.next(&self.node), Next::Close));
             self.serve();
         }
         let same = (trace, &output) == (self.node.trace.borrow().clone(), &self.output);

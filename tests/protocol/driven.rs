@@ -554,7 +554,7 @@ impl Prefetching for FakeNode {
 
 /// Session with its real driver, and the node that serves it.
 pub struct Driven {
-    driver: Connection,
+    connection: Connection,
     pub node: FakeNode,
     pub output: Vec<u8>,
     pub closed: bool,
@@ -592,7 +592,7 @@ impl Driven {
             purge_request: Default::default(),
         };
         Driven {
-            driver: Connection::new(7, Arc::new(server_info), Duration::from_secs(1)),
+            connection: Connection::new(7, Arc::new(server_info), Duration::from_secs(1)),
             node,
             output: Vec::new(),
             closed: false,
@@ -600,11 +600,11 @@ impl Driven {
     }
 
     pub fn profile(&self) -> &Profile {
-        self.driver.profile()
+        self.connection.profile()
     }
 
     pub fn protocol(&self) -> Protocol {
-        self.driver.profile().protocol
+        self.connection.profile().protocol
     }
 
     /// The actions of the session since the last call.
@@ -615,11 +615,11 @@ impl Driven {
     /// Feeds bytes, in as many reads as the offered space requires.
     pub fn receive(&mut self, mut bytes: &[u8]) {
         while !bytes.is_empty() {
-            let space = self.driver.space();
+            let space = self.connection.space();
             assert!(space.len() >= 4 << 10, "too little space: {}", space.len());
             let len = bytes.len().min(space.len());
             space[..len].copy_from_slice(&bytes[..len]);
-            self.driver.filled(len);
+            self.connection.filled(len);
             bytes = &bytes[len..];
         }
     }
@@ -637,24 +637,24 @@ impl Driven {
     }
 
     fn say(&mut self, push: &Push) {
-        assert!(self.driver.push(push), "no reply is written in part");
+        assert!(self.connection.push(push), "no reply is written in part");
         self.flush();
     }
 
     /// The client's bytes end; true if there is something left to serve.
     pub fn end_input(&mut self) -> bool {
-        self.driver.end_input()
+        self.connection.end_input()
     }
 
     /// Serves until the session waits for more bytes, or closes.
     pub fn serve(&mut self) {
         loop {
-            let next = self.driver.next(&self.node);
+            let next = self.connection.next(&self.node);
             self.node.note_local_read();
             match next {
                 Next::Read => break self.flush(),
                 Next::Flush => {
-                    assert!(!self.driver.output().is_empty(), "there is something to flush");
+                    assert!(!self.connection.output().is_empty(), "there is something to flush");
                     self.node.note(Action::Flush);
                     self.flush();
                 }
@@ -678,7 +678,10 @@ impl Driven {
     }
 
     fn answer(&mut self, request: Request) {
-        assert!(matches!(self.driver.next(&self.node), Next::Read | Next::Flush), "one at a time");
+        assert!(
+            matches!(self.connection.next(&self.node), Next::Read | Next::Flush),
+            "one at a time"
+        );
         self.flush();
         let is_read = matches!(request, Request::Read);
         let mut answer = match request {
@@ -689,14 +692,14 @@ impl Driven {
                 self.node.refuse.map_or(Answer::MayRead, Answer::Unserved)
             }
         };
-        self.driver.complete(&self.node, answer.for_one_client());
+        self.connection.complete(&self.node, answer.for_one_client());
         if is_read {
             self.node.note(Action::Run(Route::ReadIndex, self.node.reading.take()));
         }
     }
 
     fn flush(&mut self) {
-        self.output.append(&mut self.driver.output().take());
+        self.output.append(&mut self.connection.output().take());
     }
 }
 

@@ -81,16 +81,16 @@ impl ClientReservation {
 
     /// Updates the memory of a client that waits. `is_blocked` is false if all its replies are
     /// written. Returns true if all clients together now exceed the limit.
-    pub fn update(&mut self, driver: &mut Connection, is_blocked: bool) -> bool {
+    pub fn update(&mut self, connection: &mut Connection, is_blocked: bool) -> bool {
         let own_before = self.own;
-        let revision = if is_blocked { driver.held_revision() } else { 0 };
+        let revision = if is_blocked { connection.held_revision() } else { 0 };
         // Within one revision, values can only disappear, so the old charge is an upper bound.
         let is_outdated = revision != self.revision;
         if is_outdated {
             self.revision = revision;
-            self.update_replies(driver, is_blocked);
+            self.update_replies(connection, is_blocked);
         }
-        self.set_own(driver.own_bytes() + self.values.small);
+        self.set_own(connection.own_bytes() + self.values.small);
         if is_outdated || self.own != own_before {
             let HeldValues { pins, large, .. } = &self.values;
             let shared =
@@ -107,12 +107,12 @@ impl ClientReservation {
     /// Only this call ends the turn of a complete request, because the request's buffer stays for
     /// as long as the node works on it.
     #[inline]
-    pub fn pause(&mut self, driver: &mut Connection, is_blocked: bool) -> bool {
-        let is_over = self.update(driver, is_blocked);
+    pub fn pause(&mut self, connection: &mut Connection, is_blocked: bool) -> bool {
+        let is_over = self.update(connection, is_blocked);
         // A transaction is one request: it would keep its memory while it waits for another turn.
         if let Some((_, commands)) = self.turn
-            && driver.profile().commands != commands
-            && driver.profile().queued.is_none()
+            && connection.profile().commands != commands
+            && connection.profile().queued.is_none()
         {
             self.end_turn();
         }
@@ -122,26 +122,26 @@ impl ClientReservation {
     /// Calls [`ClientReservation::pause`] for a client that *rests*: it has all its replies, and
     /// the node waits for its next bytes. If memory is tight, first frees the client's spare
     /// buffers.
-    pub fn rest(&mut self, driver: &mut Connection) -> bool {
+    pub fn rest(&mut self, connection: &mut Connection) -> bool {
         if self.memory.is_tight() {
-            driver.trim_buffers();
+            connection.trim_buffers();
         }
-        self.pause(driver, false)
+        self.pause(connection, false)
     }
 
     /// The most bytes to read from a client that rests. `None` if the client must wait for its
     /// turn. The client is woken when the turn begins.
     #[inline]
-    pub fn read_len_max(&mut self, driver: &mut Connection) -> Option<usize> {
+    pub fn read_len_max(&mut self, connection: &mut Connection) -> Option<usize> {
         if self.turn.is_none() && !self.memory.is_tight() {
             return Some(usize::MAX);
         }
-        self.read_len_in_turn(driver)
+        self.read_len_in_turn(connection)
     }
 
     #[cold]
-    fn read_len_in_turn(&mut self, driver: &mut Connection) -> Option<usize> {
-        let Some(upload) = driver.upload() else { return Some(usize::MAX) };
+    fn read_len_in_turn(&mut self, connection: &mut Connection) -> Option<usize> {
+        let Some(upload) = connection.upload() else { return Some(usize::MAX) };
         // A client that pipelines transactions is never charged between two of them. So end its
         // turn here, once it has moved on to the next request.
         if self.turn.as_mut().is_some_and(|(ticket, _)| !ticket.follow(upload)) {
@@ -152,7 +152,7 @@ impl ClientReservation {
         if upload.len <= free_len {
             return Some(if free_len < READ_BYTES { free_len } else { usize::MAX });
         }
-        let new_turn = || (turns.lock().ticket(upload, free_len), driver.profile().commands);
+        let new_turn = || (turns.lock().ticket(upload, free_len), connection.profile().commands);
         let (ticket, _) = self.turn.get_or_insert_with(new_turn);
         if ticket.read_len_max(upload, free_len) == 0 {
             let begun = turns.lock().ask(ticket, &self.client, upload, Instant::now(), memory_max);
@@ -160,8 +160,8 @@ impl ClientReservation {
         }
         let len_max = ticket.read_len_max(upload, free_len);
         if len_max == 0 {
-            driver.fit_buffers();
-            self.update(driver, false);
+            connection.fit_buffers();
+            self.update(connection, false);
         }
         (len_max > 0).then_some(len_max)
     }
@@ -172,11 +172,11 @@ impl ClientReservation {
     }
 
     /// True if the node may read more from a client whose earlier commands are still in flight.
-    pub fn may_overlap_more(&self, driver: &Connection) -> bool {
+    pub fn may_overlap_more(&self, connection: &Connection) -> bool {
         // Only a client that rests can take a turn, or pass its turn on.
-        let needs_turn = || driver.upload().is_some_and(|upload| upload.len > READ_BYTES);
+        let needs_turn = || connection.upload().is_some_and(|upload| upload.len > READ_BYTES);
         let must_rest = self.takes_turn() || self.memory.is_tight() && needs_turn();
-        !must_rest && self.memory.may_overlap_more(driver.own_bytes())
+        !must_rest && self.memory.may_overlap_more(connection.own_bytes())
     }
 
     fn end_turn(&mut self) {
@@ -186,9 +186,9 @@ impl ClientReservation {
         }
     }
 
-    fn update_replies(&mut self, driver: &mut Connection, is_blocked: bool) {
-        self.set_values(if is_blocked { held(driver) } else { HeldValues::default() });
-        let admitted = driver.take_reply_memory();
+    fn update_replies(&mut self, connection: &mut Connection, is_blocked: bool) {
+        self.set_values(if is_blocked { held(connection) } else { HeldValues::default() });
+        let admitted = connection.take_reply_memory();
         // Replies from the log, from scripts and from other groups bring no reservation.
         let bytes = admitted.bytes().max(self.values.unshared);
         self.reserved.merge(admitted);
@@ -206,20 +206,20 @@ impl ClientReservation {
     }
 
     /// Frees the charge for the replies if all are written. Call it when the output is empty.
-    pub fn note_written(&mut self, driver: &mut Connection) {
-        if self.revision != 0 && !driver.has_waiting_replies() {
-            self.update(driver, false);
+    pub fn note_written(&mut self, connection: &mut Connection) {
+        if self.revision != 0 && !connection.has_waiting_replies() {
+            self.update(connection, false);
         }
     }
 
     /// Updates the memory of a client that wants to read ahead. False if its buffer, which may
     /// double, would take more than half of the free memory. The client must then go on with the
     /// bytes that it has.
-    pub fn may_read_ahead(&mut self, driver: &mut Connection) -> bool {
-        self.update(driver, false);
+    pub fn may_read_ahead(&mut self, connection: &mut Connection) -> bool {
+        self.update(connection, false);
         let has_memory = self.memory.bytes().saturating_add(2 * self.own) <= self.memory.max();
         if !has_memory {
-            driver.stop_reading_ahead();
+            connection.stop_reading_ahead();
         }
         has_memory
     }
@@ -246,9 +246,9 @@ fn begin_turns(read_turns: &SharedReadTurns, memory: &ClientMemory) {
 }
 
 /// Collects the values in the connection's waiting replies.
-fn held(driver: &Connection) -> HeldValues {
+fn held(connection: &Connection) -> HeldValues {
     let (mut held, mut latest) = (HeldValues::default(), 0);
-    driver.for_each_held(|value: &Value| {
+    connection.for_each_held(|value: &Value| {
         let (address, bytes) = (value.record_address(), value.record_bytes());
         // MGET may name one key many times in a row.
         if address == latest {
@@ -432,21 +432,21 @@ mod tests {
 
     /// A driver that has received and parsed these bytes.
     fn received(bytes: &[u8]) -> Connection {
-        let mut driver = new_connection();
-        driver.space()[..bytes.len()].copy_from_slice(bytes);
-        driver.filled(bytes.len());
-        driver.next_without_node();
-        driver
+        let mut connection = new_connection();
+        connection.space()[..bytes.len()].copy_from_slice(bytes);
+        connection.filled(bytes.len());
+        connection.next_without_node();
+        connection
     }
 
     /// A connection whose output holds replies to GETs of these values.
     fn reader(values: &[Value]) -> Connection {
-        let mut driver = new_connection();
+        let mut connection = new_connection();
         if !values.is_empty() {
-            driver = received(&b"*2\r\n$3\r\nGET\r\n$1\r\nk\r\n".repeat(values.len()));
-            driver.finish_without_node(values.iter().cloned().map(Outcome::Value));
+            connection = received(&b"*2\r\n$3\r\nGET\r\n$1\r\nk\r\n".repeat(values.len()));
+            connection.finish_without_node(values.iter().cloned().map(Outcome::Value));
         }
-        driver
+        connection
     }
 
     fn value(bytes: usize) -> Value {
@@ -557,10 +557,10 @@ mod tests {
         let later = Instant::now() + Duration::from_secs(3_600);
         std::thread::scope(|scope| {
             let writer = scope.spawn(|| {
-                let mut driver = received(&request);
+                let mut connection = received(&request);
                 for _ in 0..100_000 {
                     // Nothing would wake a single writer that is told to wait.
-                    assert_eq!(charge.read_len_in_turn(&mut driver), Some(READ_BYTES));
+                    assert_eq!(charge.read_len_in_turn(&mut connection), Some(READ_BYTES));
                     charge.end_turn();
                 }
             });
@@ -580,8 +580,8 @@ mod tests {
             let (client, mut charge) = client(&clients);
             let mut request = b"*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$99999\r\n".to_vec();
             request.resize(READ_BYTES, b'v');
-            let mut driver = received(&request);
-            assert_eq!(charge.read_len_max(&mut driver), Some(READ_BYTES));
+            let mut connection = received(&request);
+            assert_eq!(charge.read_len_max(&mut connection), Some(READ_BYTES));
             client.traffic.add_input(READ_BYTES);
             client.rests.store(true, Ordering::Relaxed);
 
@@ -608,19 +608,19 @@ mod tests {
     /// A client that watches this many keys.
     fn watcher(keys: usize) -> Connection {
         let names: String = (0..keys).map(|key| format!("$7\r\n{key:07}\r\n")).collect();
-        let mut driver = new_connection();
+        let mut connection = new_connection();
         let mut request = format!("*{}\r\n$5\r\nWATCH\r\n{names}", keys + 1).into_bytes();
         while !request.is_empty() {
-            let space = driver.space();
+            let space = connection.space();
             let len = space.len().min(request.len());
             space[..len].copy_from_slice(&request[..len]);
-            driver.filled(len);
+            connection.filled(len);
             request.drain(..len);
         }
-        driver.next_without_node();
+        connection.next_without_node();
         let states = vec![KeyState::Absent(Version::default()); keys];
-        driver.finish_without_node([Outcome::States(states)]);
-        driver
+        connection.finish_without_node([Outcome::States(states)]);
+        connection
     }
 
     /// Every command of a client updates its charge.
@@ -629,10 +629,10 @@ mod tests {
         let clients = Clients::new(usize::MAX, Writer::new().store());
         let (_, mut charge) = client(&clients);
         // Take the best of several runs, because other processes may use the processor meanwhile.
-        let mut time = |driver: &mut Connection| {
+        let mut time = |connection: &mut Connection| {
             let once = |_| {
                 let begun = Instant::now();
-                (0..100).for_each(|_| _ = charge.update(driver, false));
+                (0..100).for_each(|_| _ = charge.update(connection, false));
                 begun.elapsed()
             };
             (0..20).map(once).min().unwrap()
@@ -648,12 +648,12 @@ mod tests {
         let clients = Clients::new(10 * MIB, Writer::new().store());
         let (_, mut charge) = client(&clients);
         let begin = format!("*3\r\n$3\r\nSET\r\n$1\r\nk\r\n${}\r\n", 100 * MIB);
-        let mut driver = received(begin.as_bytes());
+        let mut connection = received(begin.as_bytes());
         let mut received = 0;
-        while !charge.update(&mut driver, false) {
+        while !charge.update(&mut connection, false) {
             assert!(received < 11 * MIB);
-            let len = driver.space().len().min(64 << 10);
-            driver.filled(len);
+            let len = connection.space().len().min(64 << 10);
+            connection.filled(len);
             received += len;
         }
         assert!(received > 4 * MIB);
@@ -667,21 +667,21 @@ mod tests {
         let limits = Limits { working_memory, ..Limits::default() };
         let long_requests = Arc::clone(&limits.long_requests);
         let server_info = ServerInfo { limits, ..ServerInfo::new(NodeId(1), "1") };
-        let mut driver = Connection::new(1, Arc::new(server_info), Duration::from_secs(1));
+        let mut connection = Connection::new(1, Arc::new(server_info), Duration::from_secs(1));
         let begin = format!("*3\r\n$3\r\nSET\r\n$1\r\nk\r\n${}\r\n", 6 * MIB);
-        driver.space()[..begin.len()].copy_from_slice(begin.as_bytes());
-        driver.filled(begin.len());
-        while !matches!(driver.next_without_node(), Stop::Memory) {
-            driver.space()[..READ_BYTES / 2].fill(b'v');
-            driver.filled(READ_BYTES / 2);
+        connection.space()[..begin.len()].copy_from_slice(begin.as_bytes());
+        connection.filled(begin.len());
+        while !matches!(connection.next_without_node(), Stop::Memory) {
+            connection.space()[..READ_BYTES / 2].fill(b'v');
+            connection.filled(READ_BYTES / 2);
         }
-        assert!(driver.reserve_without_node());
+        assert!(connection.reserve_without_node());
         let (client, mut charge) = client(&clients);
-        while driver.input_len() < 5 * MIB {
-            let len = driver.space().len().min(64 << 10);
-            driver.filled(len);
+        while connection.input_len() < 5 * MIB {
+            let len = connection.space().len().min(64 << 10);
+            connection.filled(len);
         }
-        charge.update(&mut driver, false);
+        charge.update(&mut connection, false);
 
         clients.memory.working.set_gauge(Box::new(|| FreeMemory::exactly(0)));
         clients.relieve_process();

@@ -37,7 +37,7 @@ pub struct CloseRequest {
 }
 
 /// A new connection on its way to a front end.
-pub struct NewConnection {
+pub struct NewSocket {
     /// The socket.
     pub stream: TcpStream,
     /// The TLS state, if the connection uses TLS.
@@ -50,10 +50,10 @@ pub struct NewConnection {
 
 /// A client that moves from its own thread to an event loop, which can push messages at any time.
 pub struct MovedClient {
-    pub connection: NewConnection,
+    pub new_socket: NewSocket,
     /// The id of the client, which stays in the registry meanwhile.
     pub id: u64,
-    pub driver: Connection,
+    pub connection: Connection,
     /// The connection's memory, counted here until the loop has accounted for it.
     pub held: SharedReservation,
     /// True if the limits on unauthenticated connections still apply to it.
@@ -66,7 +66,7 @@ pub struct MovedClient {
 /// Mail that the loop has not taken yet.
 #[derive(Default)]
 pub struct LoopMail {
-    pub connections: Vec<NewConnection>,
+    pub new_sockets: Vec<NewSocket>,
     pub answers: Vec<(Ticket, Answer)>,
     /// Clients to close because of their memory: the key in the loop, and the client's id.
     pub evicted: Vec<(usize, u64)>,
@@ -86,7 +86,7 @@ impl LoopMail {
     /// True if there is any mail besides `answers`.
     pub fn has_news_of_clients(&self) -> bool {
         let LoopMail {
-            connections,
+            new_sockets,
             answers: _,
             evicted,
             evictions,
@@ -95,7 +95,7 @@ impl LoopMail {
             relayed,
             must_trim,
         } = self;
-        !(connections.is_empty()
+        !(new_sockets.is_empty()
             && evicted.is_empty()
             && evictions.is_empty()
             && told.is_empty()
@@ -132,10 +132,10 @@ impl Loops {
     ///
     /// # Errors
     /// The errors of the socket.
-    pub fn take(&self, connection: NewConnection) -> io::Result<()> {
-        connection.stream.set_nonblocking(true)?;
+    pub fn take(&self, new_socket: NewSocket) -> io::Result<()> {
+        new_socket.stream.set_nonblocking(true)?;
         // If the loop has ended, dropping the connection closes it.
-        let _ = self.next().try_post(connection, |mail, new| mail.connections.push(new));
+        let _ = self.next().try_post(new_socket, |mail, new| mail.new_sockets.push(new));
         Ok(())
     }
 

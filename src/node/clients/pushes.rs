@@ -3,7 +3,7 @@
 //! A slow receiver must not hold up the sender. So the sender makes one [`SharedPush`] for all
 //! receivers, and adds it to the queue of each without waiting
 //! ([`ConnectedClient::tell`](super::registry::ConnectedClient::tell)). The client's event loop
-//! writes the messages between two replies (`frontend/conn.rs`).
+//! writes the messages between two replies (`frontend/loop_socket.rs`).
 //!
 //! A thread of `--io threads` sleeps in `read` and cannot write messages meanwhile. So a client
 //! moves from its thread to an event loop when it subscribes. Then there is only one path of

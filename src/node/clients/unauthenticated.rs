@@ -219,7 +219,7 @@ mod tests {
     }
 
     #[test]
-    fn the_oldest_stranger_gives_way_and_one_that_is_known_stays() {
+    fn the_oldest_connection_gives_way_and_an_authenticated_one_stays() {
         let listener = TcpListener::bind(("127.0.0.1", 0)).unwrap();
         let (unauthenticated, now) = (UnauthenticatedConnections::new(2), Instant::now());
         let mut pairs: Vec<_> = (0..4).map(|_| pair(&listener)).collect();
@@ -247,7 +247,7 @@ mod tests {
     }
 
     #[test]
-    fn a_stranger_is_closed_when_its_time_is_over_and_told_why() {
+    fn a_connection_is_closed_when_its_time_is_over_and_told_why() {
         let listener = TcpListener::bind(("127.0.0.1", 0)).unwrap();
         let (unauthenticated, now) = (UnauthenticatedConnections::new(9), Instant::now());
         let (mut early, late) = (pair(&listener), pair(&listener));
@@ -264,7 +264,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_stranger_in_a_clients_place_is_closed_for_a_client() {
+    fn only_a_connection_in_a_client_slot_is_closed_for_a_client() {
         let listener = TcpListener::bind(("127.0.0.1", 0)).unwrap();
         let (unauthenticated, now) = (UnauthenticatedConnections::new(9), Instant::now());
         let (silent, mut client) = (pair(&listener), pair(&listener));

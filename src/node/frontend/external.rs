@@ -22,10 +22,10 @@ use nodesync_service::{
 use self::batcher::{BatcherMailbox, ClientMailbox, ClientRequest};
 pub use self::batcher::{BatcherNext, ExternalBatcher};
 pub use self::inbox_client::{InboxClient, InboxNext};
-use super::connection::leave;
+use super::socket_rules::leave;
 use super::view::{ClientView, TurnTime};
 use crate::clients::registry::ConnectedClient;
-use crate::state::admission::new_driver;
+use crate::state::admission::new_connection;
 use crate::state::shared::Shared;
 
 /// The node's side of an external front end.
@@ -58,9 +58,9 @@ impl ExternalFrontEnd {
         let ExternalFrontEnd { shared, batcher } = self;
         let client = shared.clients.enter(address, shared.client_slots())?;
         client.set_task(waker.clone());
-        let driver = new_driver(&shared, &client, false, None);
+        let connection = new_connection(&shared, &client, false, None);
         let mailbox = Arc::new(ClientMailbox::new(waker));
-        Some(ExternalClient { shared, batcher, client, driver, mailbox, ticket: 0, open: None })
+        Some(ExternalClient { shared, batcher, client, connection, mailbox, ticket: 0, open: None })
     }
 }
 
@@ -69,7 +69,7 @@ pub struct ExternalClient {
     shared: Arc<Shared>,
     batcher: Option<Arc<BatcherMailbox>>,
     client: Arc<ConnectedClient>,
-    driver: Connection,
+    connection: Connection,
     mailbox: Arc<ClientMailbox>,
     /// The ticket of the latest request.
     ticket: Ticket,
@@ -102,7 +102,7 @@ pub enum ExternalNext {
 impl ExternalClient {
     /// The buffer for the client's next bytes. Ask for it before each read.
     pub fn space(&mut self) -> &mut [u8] {
-        self.driver.space()
+        self.connection.space()
     }
 
     /// Adds `len` bytes that were read into the space.
@@ -110,7 +110,7 @@ impl ExternalClient {
     /// # Panics
     /// If the space was shorter.
     pub fn filled(&mut self, len: usize) {
-        self.driver.filled(len);
+        self.connection.filled(len);
         self.client.traffic.add_input(len);
     }
 
@@ -119,7 +119,7 @@ impl ExternalClient {
     /// # Errors
     /// The errors of the socket. After `WouldBlock`, the next call continues.
     pub fn flush(&mut self, socket: &mut impl Write) -> io::Result<()> {
-        let output = self.driver.output();
+        let output = self.connection.output();
         while !output.is_empty() {
             self.client.traffic.add_output(output.write_to(socket)?);
         }
@@ -136,15 +136,15 @@ impl ExternalClient {
                 ExternalNext::Wait(until.map(|until| view.shared.clock.instant(until)))
             };
             match (answer, self.open) {
-                (Some(mut answer), _) => self.driver.complete(&view, answer.for_one_client()),
+                (Some(mut answer), _) => self.connection.complete(&view, answer.for_one_client()),
                 (None, None) => {}
                 (None, Some(_)) if !self.mailbox.may_sleep() => continue,
                 (None, Some(OpenRequest::Own(_, deadline))) => return wait(Some(deadline)),
                 (None, Some(OpenRequest::Certain)) => return wait(None),
             }
-            match self.driver.next(&view) {
+            match self.connection.next(&view) {
                 Next::Read => {
-                    self.driver.rest(&view);
+                    self.connection.rest(&view);
                     return ExternalNext::Read;
                 }
                 Next::Flush | Next::Yield => return ExternalNext::Yield,
@@ -165,7 +165,7 @@ impl ExternalClient {
         self.ticket += 1;
         let (mailbox, ticket) = (Arc::clone(&self.mailbox), self.ticket);
         if let Some(batcher) = &self.batcher {
-            let requester = self.driver.requester(LoopClient::default());
+            let requester = self.connection.requester(LoopClient::default());
             batcher.post(|mail| mail.add(ClientRequest { request, requester, mailbox, ticket }));
             return OpenRequest::Certain;
         }
@@ -195,6 +195,6 @@ impl Drop for ExternalClient {
         if let Some(OpenRequest::Own(handle, _)) = self.open {
             self.shared.core.cancel(handle);
         }
-        leave(&self.shared, &self.client, &mut self.driver);
+        leave(&self.shared, &self.client, &mut self.connection);
     }
 }

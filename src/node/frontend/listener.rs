@@ -12,10 +12,10 @@ use std::time::Duration;
 
 use socket2::{Domain, Protocol, SockRef, Socket, TcpKeepalive, Type};
 
-use super::connection::{by_a_web_thread, by_the_pool, serve_own_web, speaks_first};
+use super::socket_rules::{by_a_web_thread, by_the_pool, serve_own_web, speaks_first};
 use super::threads;
 use crate::clients::descriptors::RESERVED;
-use crate::clients::mailbox::NewConnection;
+use crate::clients::mailbox::NewSocket;
 use crate::clients::unauthenticated::TOO_MANY_CLIENTS;
 use crate::config::Io;
 use crate::state::shared::Shared;
@@ -124,12 +124,12 @@ fn admit(shared: &Arc<Shared>, stream: TcpStream, address: SocketAddr, hand: Han
 /// There is no thread for the connection.
 pub fn hand_over(shared: &Arc<Shared>, stream: TcpStream, address: SocketAddr) -> io::Result<()> {
     let counted = shared.clients.connect();
-    let connection = NewConnection { stream, tls: None, address, counted };
+    let new_socket = NewSocket { stream, tls: None, address, counted };
     match shared.config.io {
         Io::Threads if shared.clients.connections() <= client_threads_max(shared) => {
-            by_the_pool(shared, connection, threads::serve)
+            by_the_pool(shared, new_socket, threads::serve)
         }
-        Io::Threads | Io::Poll => shared.loops.take(connection),
+        Io::Threads | Io::Poll => shared.loops.take(new_socket),
     }
 }
 
@@ -152,8 +152,8 @@ fn client_threads_max(shared: &Shared) -> usize {
 /// There is no thread for the connection.
 pub fn hand_to_web(shared: &Arc<Shared>, stream: TcpStream, address: SocketAddr) -> io::Result<()> {
     let counted = shared.clients.connect();
-    let connection = NewConnection { stream, tls: None, address, counted };
-    by_a_web_thread(shared, connection, serve_own_web)
+    let new_socket = NewSocket { stream, tls: None, address, counted };
+    by_a_web_thread(shared, new_socket, serve_own_web)
 }
 
 /// Tells the client why it is refused, and closes the connection. Never waits, because the listener

@@ -39,7 +39,7 @@ use nodesync_service::{
 };
 use slab::Slab;
 
-use super::conn::{Awaits, Conn, SocketStage};
+use super::loop_socket::{Awaits, LoopSocket, SocketStage};
 use super::view::{ClientView, TurnTime};
 use super::watched::DeadlineChecks;
 use crate::clients::lingering::LingerState;
@@ -94,7 +94,7 @@ impl PollLoop {
             shared,
             mailbox: &mailbox,
             mail: LoopMail::default(),
-            conns: Slab::new(),
+            sockets: Slab::new(),
             number,
             ready: Vec::new(),
             served: Vec::new(),
@@ -147,7 +147,7 @@ struct ServingLoop<'a> {
     shared: &'a Arc<Shared>,
     mailbox: &'a Arc<LoopMailbox>,
     mail: LoopMail,
-    conns: Slab<Conn>,
+    sockets: Slab<LoopSocket>,
     /// The loop's number in the coalescer.
     number: usize,
     /// Connections that may have bytes to read in the next turn.
@@ -219,8 +219,8 @@ impl ServingLoop<'_> {
         if mem::take(&mut self.mail.must_trim) {
             self.trim_idle();
         }
-        for connection in mem::take(&mut self.mail.connections) {
-            self.take(registry, connection);
+        for new_socket in mem::take(&mut self.mail.new_sockets) {
+            self.take(registry, new_socket);
         }
         for eviction in mem::take(&mut self.mail.evictions) {
             self.evict(&eviction);
@@ -241,22 +241,22 @@ impl ServingLoop<'_> {
 
     /// Frees the buffers that clients have kept because they became idle before memory was tight.
     fn trim_idle(&mut self) {
-        for (_, conn) in &mut self.conns {
-            if let SocketStage::Client(client) = &mut conn.stage
+        for (_, socket) in &mut self.sockets {
+            if let SocketStage::Client(client) = &mut socket.stage
                 && matches!(client.awaits, Awaits::Bytes)
             {
-                client.charge.rest(&mut client.driver);
+                client.charge.rest(&mut client.connection);
             }
         }
     }
 
     /// Takes the answer to a request that was in flight when its client moved here from a thread.
     fn take_relayed(&mut self, id: u64, tag: RequestTag, mut answer: Answer) {
-        let is_client = |conn: &Conn| match &conn.stage {
+        let is_client = |socket: &LoopSocket| match &socket.stage {
             SocketStage::Client(client) => client.client.id == id,
             SocketStage::New(_) | SocketStage::Parked(_) | SocketStage::Lingering(_) => false,
         };
-        if let Some((key, _)) = self.conns.iter().find(|(_, conn)| is_client(conn)) {
+        if let Some((key, _)) = self.sockets.iter().find(|(_, socket)| is_client(socket)) {
             self.complete(key, tag, answer.for_one_client());
             self.run_filled();
         }
@@ -264,13 +264,13 @@ impl ServingLoop<'_> {
 
     /// Wakes a client for push messages, the result of a job, or the event that it waits for.
     fn tell(&mut self, key: usize, id: u64) {
-        let Some(conn) = self.conns.get_mut(key) else { return };
-        conn.unpark_if(id, &self.shared.clients);
-        let SocketStage::Client(client) = &mut conn.stage else { return };
+        let Some(socket) = self.sockets.get_mut(key) else { return };
+        socket.unpark_if(id, &self.shared.clients);
+        let SocketStage::Client(client) = &mut socket.stage else { return };
         match client.awaits {
             _ if client.client.id != id => {}
             Awaits::Bytes | Awaits::Runs | Awaits::Event(_) | Awaits::Element(_) => {
-                if conn.has_left_while_blocked() {
+                if socket.has_left_while_blocked() {
                     return self.remove(key);
                 }
                 self.resume_in_phase(key);
@@ -278,8 +278,12 @@ impl ServingLoop<'_> {
             // The results of the client's jobs count as its memory while it does not read.
             Awaits::Writable { .. } => {
                 let (shared, turn) = (self.shared, self.turn);
-                client.driver.take_job_ends(&ClientView { shared, client: &client.client, turn });
-                let is_over = client.charge.update(&mut client.driver, true);
+                client.connection.take_job_ends(&ClientView {
+                    shared,
+                    client: &client.client,
+                    turn,
+                });
+                let is_over = client.charge.update(&mut client.connection, true);
                 self.evict_excess(is_over);
             }
             // Any other client finds the news when it continues.
@@ -291,9 +295,9 @@ impl ServingLoop<'_> {
     fn note(&mut self, event: &Event) {
         let key = event.token().0;
         // The event belongs to the waker, or to a connection that was removed in this turn.
-        let Some(conn) = self.conns.get_mut(key) else { return };
-        let has_ended = conn.note(event);
-        match &conn.stage {
+        let Some(socket) = self.sockets.get_mut(key) else { return };
+        let has_ended = socket.note(event);
+        match &socket.stage {
             SocketStage::Client(client) => match client.awaits {
                 Awaits::Writable { is_closing, .. } if has_ended || event.is_writable() => {
                     self.write_on(key, is_closing);
@@ -304,18 +308,18 @@ impl ServingLoop<'_> {
                 // A blocked client has left, so nobody would read its element.
                 Awaits::Element(_) if has_ended => self.remove(key),
                 Awaits::BytesOrWritable { .. } | Awaits::Writable { is_closing: true, .. }
-                    if conn.is_readable =>
+                    if socket.is_readable =>
                 {
                     self.ready.push(key);
                 }
-                Awaits::Bytes | Awaits::BytesUntil(_) | Awaits::Runs if conn.is_readable => {
+                Awaits::Bytes | Awaits::BytesUntil(_) | Awaits::Runs if socket.is_readable => {
                     self.ready.push(key);
                 }
                 // Any other client reads later: `is_readable` remembers this edge.
                 _ => {}
             },
             SocketStage::Parked(_) if has_ended => self.remove(key),
-            SocketStage::New(_) | SocketStage::Lingering(_) if conn.is_readable => {
+            SocketStage::New(_) | SocketStage::Lingering(_) if socket.is_readable => {
                 self.ready.push(key)
             }
             SocketStage::New(_) | SocketStage::Parked(_) | SocketStage::Lingering(_) => {}
@@ -330,8 +334,8 @@ impl ServingLoop<'_> {
         }
         let mut ready = mem::replace(&mut self.ready, mem::take(&mut self.served));
         for key in ready.drain(..) {
-            let Some(conn) = self.conns.get_mut(key) else { continue };
-            match &conn.stage {
+            let Some(socket) = self.sockets.get_mut(key) else { continue };
+            match &socket.stage {
                 SocketStage::New(_) => self.identify(registry, key),
                 SocketStage::Client(client) => match client.awaits {
                     Awaits::Turn => self.resume_in_phase(key),
@@ -339,7 +343,7 @@ impl ServingLoop<'_> {
                     _ => self.read(registry, key),
                 },
                 SocketStage::Parked(_) => {}
-                SocketStage::Lingering(_) => match conn.linger_on() {
+                SocketStage::Lingering(_) => match socket.linger_on() {
                     LingerState::Readable => self.ready.push(key),
                     LingerState::Silent => {}
                     LingerState::Over => self.remove(key),
@@ -380,25 +384,25 @@ impl ServingLoop<'_> {
 
     /// Reads once from a client, if the client waits for bytes.
     fn read(&mut self, registry: &Registry, key: usize) {
-        let Some(conn) = self.conns.get_mut(key) else { return };
-        let SocketStage::Client(client) = &mut conn.stage else { return };
+        let Some(socket) = self.sockets.get_mut(key) else { return };
+        let SocketStage::Client(client) = &mut socket.stage else { return };
         let Some(len_max) = client.read_len_max() else { return };
         let awaits_runs = matches!(client.awaits, Awaits::Runs);
-        let space = client.driver.space();
+        let space = client.connection.space();
         let len_max = len_max.min(space.len());
-        match Wire::new(&conn.stream, &mut conn.tls).read_arrived(&mut space[..len_max]) {
+        match Wire::new(&socket.stream, &mut socket.tls).read_arrived(&mut space[..len_max]) {
             // Finish the runs in flight first. The next read, after their replies, finds the end
             // again.
             Ok((0, _)) if awaits_runs => client.has_input_ended = true,
-            Ok((0, _)) if client.driver.end_input() => {
-                conn.is_readable = false;
+            Ok((0, _)) if client.connection.end_input() => {
+                socket.is_readable = false;
                 self.resume(key);
             }
             Ok((0, _)) => self.remove(key),
             Ok((len, may_have_more)) => {
                 // The system will report new bytes, but it reports the end of the stream only once.
-                conn.is_readable = may_have_more || conn.has_hung_up;
-                client.driver.filled(len);
+                socket.is_readable = may_have_more || socket.has_hung_up;
+                client.connection.filled(len);
                 client.client.traffic.add_input(len);
                 client.client.rests.store(false, Ordering::Relaxed);
                 if client.busy.is_none() {
@@ -407,17 +411,17 @@ impl ServingLoop<'_> {
                 let is_blocked = matches!(client.awaits, Awaits::BytesOrWritable { .. });
                 client.awaits = Awaits::Phase;
                 self.filled.push(key);
-                if client.driver.input_len() >= READ_BYTES {
+                if client.connection.input_len() >= READ_BYTES {
                     self.run_long_input(registry, key, is_blocked);
                 } else if self.filled.len() >= PHASE_CLIENTS {
                     self.run_filled();
                 }
             }
-            Err(error) if error.kind() == ErrorKind::WouldBlock => conn.is_readable = false,
+            Err(error) if error.kind() == ErrorKind::WouldBlock => socket.is_readable = false,
             Err(error) if error.kind() == ErrorKind::Interrupted => self.ready.push(key),
             Err(_) if awaits_runs => client.has_input_ended = true,
             Err(error) => {
-                log::debug!(target: "NodeSync", "Client {}: {error}", conn.address);
+                log::debug!(target: "NodeSync", "Client {}: {error}", socket.address);
                 self.remove(key);
             }
         }
@@ -426,12 +430,12 @@ impl ServingLoop<'_> {
     /// Runs a client whose input may have made its buffer larger. `is_blocked` is true if the
     /// client has unwritten replies.
     fn run_long_input(&mut self, registry: &Registry, key: usize, is_blocked: bool) {
-        let Some(conn) = self.conns.get_mut(key) else { return };
-        let SocketStage::Client(client) = &mut conn.stage else { return };
-        self.unasked_bytes += client.driver.input_len();
+        let Some(socket) = self.sockets.get_mut(key) else { return };
+        let SocketStage::Client(client) = &mut socket.stage else { return };
+        self.unasked_bytes += client.connection.input_len();
         // Count the buffer at once: the client may keep it through a wait for memory or for an
         // answer.
-        let is_over = client.charge.update(&mut client.driver, is_blocked);
+        let is_over = client.charge.update(&mut client.connection, is_blocked);
         let has_evicted = self.shared.clients.relieve_process();
         self.evict_excess(is_over || has_evicted);
         self.run_filled();
@@ -452,7 +456,7 @@ impl ServingLoop<'_> {
 
     /// Runs a client's commands, and writes its output, until the client must wait.
     fn resume(&mut self, key: usize) {
-        if let Some(then) = self.run_driver(key) {
+        if let Some(then) = self.run_connection(key) {
             self.write_and_resume(key, then);
         }
     }
@@ -460,7 +464,7 @@ impl ServingLoop<'_> {
     /// Like [`resume`](Self::resume), but the last replies wait for
     /// [`write_answered`](Self::write_answered).
     fn resume_in_phase(&mut self, key: usize) {
-        match self.run_driver(key) {
+        match self.run_connection(key) {
             Some(then @ (AfterWrite::Read | AfterWrite::AwaitRuns)) => {
                 self.answered.push((key, then));
                 if self.answered.len() >= PHASE_CLIENTS {
@@ -474,34 +478,36 @@ impl ServingLoop<'_> {
 
     /// Runs a client's commands until its output must be written. `None` if the client waits
     /// instead.
-    fn run_driver(&mut self, key: usize) -> Option<AfterWrite> {
+    fn run_connection(&mut self, key: usize) -> Option<AfterWrite> {
         let (coalescer, id) = (&self.shared.coalescer, self.client(key));
         loop {
-            let conn = self.conns.get_mut(key)?;
-            let SocketStage::Client(client) = &mut conn.stage else { return None };
+            let socket = self.sockets.get_mut(key)?;
+            let SocketStage::Client(client) = &mut socket.stage else { return None };
             let view = ClientView { shared: self.shared, client: &client.client, turn: self.turn };
-            let next = client.driver.next_overlapping(&view, &|| coalescer.lock(), id);
+            let next = client.connection.next_overlapping(&view, &|| coalescer.lock(), id);
             // Do this before anything that waits: an unauthenticated connection may be closed at
             // any time.
-            if conn.login_guard.is_some() && client.driver.profile().is_authenticated {
-                conn.login_guard = None;
+            if socket.login_guard.is_some() && client.connection.profile().is_authenticated {
+                socket.login_guard = None;
             }
-            let is_cancellable = client.driver.profile().cancels_on_close;
+            let is_cancellable = client.connection.profile().cancels_on_close;
             match next {
-                _ if is_cancellable && client.client.watch_socket(&conn.stream).is_err() => {
+                _ if is_cancellable && client.client.watch_socket(&socket.stream).is_err() => {
                     self.remove(key);
                 }
                 Next::Ask(request) => {
-                    let requester = client.driver.requester(id);
+                    let requester = client.connection.requester(id);
                     let token = is_cancellable.then(|| Arc::clone(&client.client) as _);
                     coalescer.lock().add_cancellable(requester, request, token);
                     client.requests += 1;
-                    if client.driver.has_later_requests() || !client.driver.output().is_empty() {
+                    if client.connection.has_later_requests()
+                        || !client.connection.output().is_empty()
+                    {
                         continue;
                     }
                     self.await_answers(key);
                 }
-                Next::Read if client.driver.in_flight() == InFlight::Exclusive => {
+                Next::Read if client.connection.in_flight() == InFlight::Exclusive => {
                     self.await_answers(key);
                 }
                 Next::Wait(until) if !client.must_push() => {
@@ -510,7 +516,7 @@ impl ServingLoop<'_> {
                     client.awaits = Awaits::Event(until);
                     self.watched.watch_until(key, until);
                 }
-                Next::WaitWhileOpen(_) if conn.has_hung_up => self.remove(key),
+                Next::WaitWhileOpen(_) if socket.has_hung_up => self.remove(key),
                 Next::WaitWhileOpen(until) if !client.client.pushes.are_waiting() => {
                     self.await_element(key, until);
                 }
@@ -525,11 +531,13 @@ impl ServingLoop<'_> {
                     client.awaits = Awaits::Delay(until);
                     self.watched.watch_until(key, until);
                 }
-                Next::ReadFor(_) if !client.charge.may_read_ahead(&mut client.driver) => continue,
+                Next::ReadFor(_) if !client.charge.may_read_ahead(&mut client.connection) => {
+                    continue;
+                }
                 Next::ReadFor(time) => {
                     let until = Instant::now() + time;
                     client.awaits = Awaits::BytesUntil(until);
-                    if conn.is_readable {
+                    if socket.is_readable {
                         self.ready.push(key);
                     }
                     self.watched.watch_until(key, until);
@@ -539,9 +547,9 @@ impl ServingLoop<'_> {
                     return Some(AfterWrite::GoOn);
                 }
                 Next::Read => {
-                    client.driver.rest(&view);
+                    client.connection.rest(&view);
                     client.awaits = Awaits::Phase;
-                    let is_idle = client.driver.in_flight() == InFlight::Nothing;
+                    let is_idle = client.connection.in_flight() == InFlight::Nothing;
                     return Some(if is_idle { AfterWrite::Read } else { AfterWrite::AwaitRuns });
                 }
                 Next::Close => return Some(AfterWrite::Close),
@@ -552,34 +560,34 @@ impl ServingLoop<'_> {
 
     /// Lets a client wait for its requests in flight.
     fn await_answers(&mut self, key: usize) {
-        let Some(conn) = self.conns.get_mut(key) else { return };
-        let SocketStage::Client(client) = &mut conn.stage else { return };
-        if client.driver.in_flight() == InFlight::Exclusive {
+        let Some(socket) = self.sockets.get_mut(key) else { return };
+        let SocketStage::Client(client) = &mut socket.stage else { return };
+        if client.connection.in_flight() == InFlight::Exclusive {
             return client.awaits = Awaits::Answer;
         }
         client.awaits = Awaits::Runs;
-        if conn.is_readable {
+        if socket.is_readable {
             self.ready.push(key);
         }
         // Update the client's memory here: a connection that is never idle would never be counted.
-        if client.driver.has_later_runs() {
-            let is_over = client.charge.update(&mut client.driver, true);
+        if client.connection.has_later_runs() {
+            let is_over = client.charge.update(&mut client.connection, true);
             self.evict_excess(is_over);
         }
     }
 
     /// Lets a client wait for an element of the keys that it is blocked on.
     fn await_element(&mut self, key: usize, until: Option<Now>) {
-        let Some(conn) = self.conns.get_mut(key) else { return };
-        let SocketStage::Client(client) = &mut conn.stage else { return };
+        let Some(socket) = self.sockets.get_mut(key) else { return };
+        let SocketStage::Client(client) = &mut socket.stage else { return };
         client.publish(self.turn.instant);
         // A stop does not wait for a blocked client.
         client.busy = None;
         let until = until.map(|until| self.shared.clock.instant(until));
         client.awaits = Awaits::Element(until);
-        conn.park(&self.shared.clients.memory);
-        if let SocketStage::Client(client) = &mut conn.stage {
-            client.charge.pause(&mut client.driver, false);
+        socket.park(&self.shared.clients.memory);
+        if let SocketStage::Client(client) = &mut socket.stage {
+            client.charge.pause(&mut client.connection, false);
         }
         until.iter().for_each(|until| self.watched.watch_until(key, *until));
         self.evict_excess(self.shared.clients.memory.is_over());
@@ -598,8 +606,8 @@ impl ServingLoop<'_> {
 
     /// Brings the keys that these clients are about to read into the processor's cache.
     fn prefetch(&self, clients: impl Iterator<Item = usize>) {
-        let reads = clients.filter_map(|key| match &self.conns.get(key)?.stage {
-            SocketStage::Client(client) => client.driver.short_reads(),
+        let reads = clients.filter_map(|key| match &self.sockets.get(key)?.stage {
+            SocketStage::Client(client) => client.connection.short_reads(),
             SocketStage::New(_) | SocketStage::Parked(_) | SocketStage::Lingering(_) => None,
         });
         self.shared.store.prefetcher().prefetch_commands(reads);
@@ -607,11 +615,11 @@ impl ServingLoop<'_> {
 
     /// Gives a client an answer. [`run_filled`](Self::run_filled) must follow.
     fn complete(&mut self, key: usize, tag: RequestTag, answer: ClientAnswer<'_>) {
-        let Some(conn) = self.conns.get_mut(key) else { return };
-        let SocketStage::Client(client) = &mut conn.stage else { return };
+        let Some(socket) = self.sockets.get_mut(key) else { return };
+        let SocketStage::Client(client) = &mut socket.stage else { return };
         let view = ClientView { shared: self.shared, client: &client.client, turn: self.turn };
         client.requests -= 1;
-        client.driver.complete_tagged(&view, tag, answer);
+        client.connection.complete_tagged(&view, tag, answer);
         match client.awaits {
             _ if client.client.is_evicted() => self.remove(key),
             Awaits::Answer | Awaits::Runs if client.requests == 0 => self.resume_in_phase(key),
@@ -621,7 +629,7 @@ impl ServingLoop<'_> {
                 self.filled.push(key);
             }
             Awaits::Writable { .. } => {
-                let is_over = client.charge.update(&mut client.driver, true);
+                let is_over = client.charge.update(&mut client.connection, true);
                 self.evict_excess(is_over);
             }
             // Any other client finds the answer when it continues.
@@ -634,19 +642,19 @@ impl ServingLoop<'_> {
         let now = self.turn.instant;
         let unread_max = self.shared.clients.memory.unread_max();
         for key in self.watched.take_due(now) {
-            let Some(conn) = self.conns.get_mut(key) else { continue };
-            if conn.is_stuck(now, unread_max) {
+            let Some(socket) = self.sockets.get_mut(key) else { continue };
+            if socket.is_stuck(now, unread_max) {
                 self.resume(key);
                 continue;
             }
-            if let SocketStage::Parked(parked) = &conn.stage {
+            if let SocketStage::Parked(parked) = &socket.stage {
                 match parked.until {
-                    Some(until) if until <= now => conn.unpark(&self.shared.clients),
+                    Some(until) if until <= now => socket.unpark(&self.shared.clients),
                     Some(until) => self.watched.watch_until(key, until),
                     None => {}
                 }
             }
-            if let SocketStage::Client(client) = &conn.stage {
+            if let SocketStage::Client(client) = &socket.stage {
                 let until = match client.awaits {
                     Awaits::Event(until) | Awaits::Delay(until) | Awaits::BytesUntil(until) => {
                         Some(until)
@@ -655,7 +663,8 @@ impl ServingLoop<'_> {
                     _ => None,
                 };
                 // The client has not paused if its bytes came while this loop was busy.
-                let has_bytes = conn.is_readable && matches!(client.awaits, Awaits::BytesUntil(_));
+                let has_bytes =
+                    socket.is_readable && matches!(client.awaits, Awaits::BytesUntil(_));
                 match until {
                     Some(until) if until <= now && !has_bytes => {
                         self.resume(key);
@@ -665,7 +674,7 @@ impl ServingLoop<'_> {
                     None => {}
                 }
             }
-            match conn.close_at() {
+            match socket.close_at() {
                 Some(at) if at <= now => self.time_out(key),
                 Some(_) => self.watched.watch(key),
                 None => {}

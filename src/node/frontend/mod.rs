@@ -8,19 +8,19 @@
 //! |---|---|
 //! | `listener` | accepts, counts, gives each connection to a front end |
 //! | `unix_socket` | the socket of `--unixsocket`, and its file |
-//! | `connection` | rules for a new connection; the first bytes tell its kind |
+//! | `socket_rules` | rules for a new socket; the first bytes tell its kind |
 //! | `loops` | `--io poll`: a few event loops, each of which serves many clients |
-//! | `conn` | one connection of a loop, and what it waits for |
+//! | `loop_socket` | one socket of a loop, and what it waits for |
 //! | `watched` | the connections of a loop that have a deadline |
 //! | `threads` | `--io threads`: a blocking pool thread for each live client |
 //! | `external` | clients of a front end outside this crate |
 //! | `view` | a client's view of its node |
 
-mod conn;
-mod connection;
 pub mod external;
 pub mod listener;
+mod loop_socket;
 pub mod loops;
+mod socket_rules;
 #[cfg(test)]
 mod tests;
 mod threads;

@@ -27,13 +27,13 @@ use nodesync_service::{
 };
 use rustix::event::{PollFd, PollFlags, Timespec};
 
-use super::connection::{
+use super::socket_rules::{
     Caller, FIRST_BYTE_TIMEOUT, STUCK_AFTER, caller, leave, shake_hands, speaks_first,
 };
 use super::view::{ClientView, TurnTime};
 use crate::clients::eviction::ClientReservation;
 use crate::clients::lingering::close_gently;
-use crate::clients::mailbox::{MovedClient, NewConnection};
+use crate::clients::mailbox::{MovedClient, NewSocket};
 use crate::clients::registry::ConnectedClient;
 use crate::clients::unauthenticated::{ConnectionHandle, TOO_MANY_CLIENTS, UnauthenticatedGuard};
 use crate::peers::receiver;
@@ -84,13 +84,14 @@ pub fn serve(shared: &Shared, stream: TcpStream, mut tls: Option<Tls>, address: 
     }
     let names = certified_names(shared, tls.as_ref());
     let mut wire = Wire::new(&*socket, &mut tls);
-    let Some((client, driver)) = admit(shared, stream.as_fd(), &mut wire, address, names) else {
+    let Some((client, connection)) = admit(shared, stream.as_fd(), &mut wire, address, names)
+    else {
         wire.end();
         let _ = close_gently(&socket);
         return;
     };
     match &login_guard {
-        Some(login_guard) if !driver.profile().is_authenticated => {
+        Some(login_guard) if !connection.profile().is_authenticated => {
             login_guard.set_is_client(true);
             login_guard.set_tell(wire.tls.is_none());
         }
@@ -103,7 +104,7 @@ pub fn serve(shared: &Shared, stream: TcpStream, mut tls: Option<Tls>, address: 
     let mut thread = ClientThread {
         shared,
         client,
-        driver,
+        connection,
         charge,
         waiter,
         inbox,
@@ -121,10 +122,10 @@ pub fn serve(shared: &Shared, stream: TcpStream, mut tls: Option<Tls>, address: 
         }
         Err(error) => Err(error),
     };
-    leave(shared, client, &mut thread.driver);
-    let ClientThread { driver, charge, login_guard, .. } = thread;
+    leave(shared, client, &mut thread.connection);
+    let ClientThread { connection, charge, login_guard, .. } = thread;
     // The client may take a while to see the end. Free its memory before that.
-    drop((driver, charge));
+    drop((connection, charge));
     login_guard.iter().for_each(|login_guard| login_guard.set_is_client(false));
     wire.end();
     if let Err(error) = ended.and_then(|()| close_gently(&socket)) {
@@ -176,7 +177,7 @@ enum ThreadExit {
 struct ClientThread<'a> {
     shared: &'a Shared,
     client: &'a Arc<ConnectedClient>,
-    driver: Connection,
+    connection: Connection,
     charge: ClientReservation,
     waiter: Arc<Waiter>,
     /// The waiter, wrapped so that the connection sees refused commands in its answers, as it does
@@ -192,10 +193,10 @@ impl ClientThread<'_> {
     fn run(&mut self, wire: &mut Wire<'_, TcpStream>) -> io::Result<ThreadExit> {
         loop {
             let Some(len_max) = self.await_turn() else { return Ok(ThreadExit::Closed) };
-            let space = self.driver.space();
+            let space = self.connection.space();
             let len_max = len_max.min(space.len());
             let len = match wire.read(&mut space[..len_max]) {
-                Ok(0) if self.driver.end_input() => 0,
+                Ok(0) if self.connection.end_input() => 0,
                 Ok(0) => return Ok(ThreadExit::Closed),
                 Ok(len) => len,
                 Err(error) if error.kind() == ErrorKind::Interrupted => continue,
@@ -216,12 +217,12 @@ impl ClientThread<'_> {
                 return Ok(ended);
             }
             self.client.rests.store(true, Ordering::Relaxed);
-            if self.charge.rest(&mut self.driver) {
+            if self.charge.rest(&mut self.connection) {
                 self.shared.clients.evict_excess();
             }
             // Push messages may also wait because another client redirects its invalidations to
             // this client.
-            if self.driver.listens() || self.client.pushes.are_waiting() {
+            if self.connection.listens() || self.client.pushes.are_waiting() {
                 return Ok(ThreadExit::NeedsLoop);
             }
         }
@@ -231,7 +232,7 @@ impl ClientThread<'_> {
     /// client is evicted.
     fn await_turn(&mut self) -> Option<usize> {
         loop {
-            match self.charge.read_len_max(&mut self.driver) {
+            match self.charge.read_len_max(&mut self.connection) {
                 None if !self.client.is_evicted() => thread::park(),
                 len_max => return len_max,
             }
@@ -242,27 +243,34 @@ impl ClientThread<'_> {
     /// yet.
     fn move_to_a_loop(self, socket: &TcpStream, tls: Option<Tls>) {
         let ClientThread {
-            shared, client, mut driver, charge, login_guard, waiter, in_flight, ..
+            shared,
+            client,
+            mut connection,
+            charge,
+            login_guard,
+            waiter,
+            in_flight,
+            ..
         } = self;
         let is_unauthenticated = login_guard.is_some();
         // The loop makes its own memory reservation, and registers an unauthenticated connection
         // again.
-        let held = shared.clients.memory.hold(driver.own_bytes());
+        let held = shared.clients.memory.hold(connection.own_bytes());
         drop((charge, login_guard));
         let stream = socket.try_clone().and_then(|stream| {
             stream.set_nonblocking(true)?;
             Ok(stream)
         });
         let (tag, request) =
-            (driver.requester(LoopClient::default()).tag, in_flight.map(|(handle, _)| handle));
+            (connection.requester(LoopClient::default()).tag, in_flight.map(|(handle, _)| handle));
         let mailbox = match stream {
             Ok(stream) => {
                 let (address, counted) = (client.address, shared.clients.connect());
-                let connection = NewConnection { stream, tls, address, counted };
+                let new_socket = NewSocket { stream, tls, address, counted };
                 let moved = MovedClient {
-                    connection,
+                    new_socket,
                     id: client.id,
-                    driver,
+                    connection,
                     held,
                     is_unauthenticated,
                     request,
@@ -271,7 +279,7 @@ impl ClientThread<'_> {
             }
             Err(error) => {
                 shared.log_limiter.warn(&format!("Cannot serve {}: {error}", client.address.ip()));
-                leave(shared, client, &mut driver);
+                leave(shared, client, &mut connection);
                 None
             }
         };
@@ -288,16 +296,16 @@ impl ClientThread<'_> {
         let turn = TurnTime::begin(self.shared);
         let mut view = ClientView { shared: self.shared, client: self.client, turn };
         loop {
-            let next = self.driver.next(&view);
-            if self.login_guard.is_some() && self.driver.profile().is_authenticated {
+            let next = self.connection.next(&view);
+            if self.login_guard.is_some() && self.connection.profile().is_authenticated {
                 self.login_guard = None;
             }
-            if self.driver.profile().cancels_on_close {
+            if self.connection.profile().cancels_on_close {
                 self.client.watch_socket(wire.socket)?;
             }
             match next {
                 Next::Read => {
-                    self.driver.rest(&view);
+                    self.connection.rest(&view);
                     return Ok(None);
                 }
                 Next::Close => return Ok(Some(ThreadExit::Closed)),
@@ -307,7 +315,7 @@ impl ClientThread<'_> {
                 Next::Yield if self.shared.stop.is_set() => return Ok(Some(ThreadExit::Closed)),
                 Next::Yield => {}
                 Next::Flush => self.flush(wire)?,
-                Next::ReadFor(_) if !self.charge.may_read_ahead(&mut self.driver) => {}
+                Next::ReadFor(_) if !self.charge.may_read_ahead(&mut self.connection) => {}
                 Next::ReadFor(time) => {
                     self.read_for(wire, time)?;
                     view.turn = TurnTime::begin(self.shared);
@@ -341,8 +349,8 @@ impl ClientThread<'_> {
     /// Reads once, if bytes come within this time.
     fn read_for(&mut self, wire: &mut Wire<'_, TcpStream>, time: Duration) -> io::Result<()> {
         wire.socket.set_read_timeout(Some(time))?;
-        match wire.read(self.driver.space()) {
-            Ok(0) => _ = self.driver.end_input(),
+        match wire.read(self.connection.space()) {
+            Ok(0) => _ = self.connection.end_input(),
             Ok(len) => self.filled(len),
             Err(error) if error.kind() == ErrorKind::WouldBlock => {}
             Err(error) if error.kind() == ErrorKind::Interrupted => {}
@@ -352,14 +360,14 @@ impl ClientThread<'_> {
     }
 
     fn filled(&mut self, len: usize) {
-        self.driver.filled(len);
+        self.connection.filled(len);
         self.client.traffic.add_input(len);
     }
 
     /// True if the client may move to an event loop for further requests. A client with a read turn
     /// stays: the move would end that turn early.
     fn may_overlap(&self) -> bool {
-        self.driver.wants_input() && !self.charge.takes_turn()
+        self.connection.wants_input() && !self.charge.takes_turn()
     }
 
     /// Submits a request, and waits for its answer. Returns false if the client overlaps its
@@ -368,13 +376,13 @@ impl ClientThread<'_> {
         let (shared, start) = (self.shared, view.now());
         let deadline = start + shared.config.request_timeout;
         let mut inbox = Arc::clone(&self.inbox);
-        if self.driver.profile().cancels_on_close {
+        if self.connection.profile().cancels_on_close {
             inbox = Arc::new(CancellableInbox { inbox, token: Arc::clone(self.client) as _ });
         }
         let reply_to = ReplyTo { inbox, ..self.waiter.open(deadline) };
         let handle = shared.core.ask_one(request, reply_to);
         let may_overlap = self.may_overlap();
-        let (mut now, mut overlaps) = (start, may_overlap && self.driver.has_later_requests());
+        let (mut now, mut overlaps) = (start, may_overlap && self.connection.has_later_requests());
         let mut answer = loop {
             if overlaps {
                 self.in_flight = Some((handle, deadline));
@@ -390,7 +398,7 @@ impl ClientThread<'_> {
                 break answer;
             }
         };
-        self.driver.complete(view, answer.for_one_client());
+        self.connection.complete(view, answer.for_one_client());
         !overlaps
     }
 
@@ -399,10 +407,10 @@ impl ClientThread<'_> {
     fn sleep(&mut self, view: &ClientView<'_>, socket: &TcpStream, until: Now) -> bool {
         self.shared.scripts.call();
         let (start, may_overlap) = (view.now(), self.may_overlap());
-        if may_overlap && self.driver.has_later_requests() {
+        if may_overlap && self.connection.has_later_requests() {
             return false;
         }
-        self.client.publish(self.shared.clock.instant(start), self.driver.profile());
+        self.client.publish(self.shared.clock.instant(start), self.connection.profile());
         let until = if may_overlap { until.min(start + LOOK_INTERVAL) } else { until };
         thread::park_timeout(until.since(start));
         !(may_overlap && view.now() >= start + LONG_WAIT && is_readable(socket))
@@ -410,17 +418,17 @@ impl ClientThread<'_> {
 
     fn flush(&mut self, wire: &mut Wire<'_, TcpStream>) -> io::Result<()> {
         // Count the output as client memory first, because the write may wait for the client.
-        if !self.driver.output().is_empty() && self.charge.update(&mut self.driver, true) {
+        if !self.connection.output().is_empty() && self.charge.update(&mut self.connection, true) {
             self.shared.clients.evict_excess();
         }
-        let output = self.driver.output();
+        let output = self.connection.output();
         while !output.is_empty() {
             match output.write_to(wire) {
                 Err(error) if error.kind() == ErrorKind::Interrupted => {}
                 written => self.client.traffic.add_output(written?),
             }
         }
-        self.charge.note_written(&mut self.driver);
+        self.charge.note_written(&mut self.connection);
         wire.flush()
     }
 }

@@ -153,10 +153,10 @@ impl StoreReads for ClientView<'_> {
 }
 
 impl NodeCommands for ClientView<'_> {
-    fn answer(&self, profile: &Profile, question: &NodeRequest) -> Reply {
+    fn answer(&self, profile: &Profile, request: &NodeRequest) -> Reply {
         // Then CLIENT LIST includes this very command.
         self.client.publish(Instant::now(), profile);
-        server_commands::answer(self.shared, self.client, question)
+        server_commands::answer(self.shared, self.client, request)
     }
 
     fn listen(&self, listening: &SubscriptionChange, say: &mut dyn FnMut(&Push)) {

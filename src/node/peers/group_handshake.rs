@@ -17,7 +17,7 @@ use nodesync_raft::wire::handshake::groups::{self, Purpose};
 use nodesync_raft::wire::handshake::{self, Credentials, Dialer, HandshakeError, Secret};
 
 use super::dial::{HANDSHAKE_TIMEOUT, nonce, read_message, refuse};
-use crate::clients::mailbox::{MovedClient, NewConnection};
+use crate::clients::mailbox::{MovedClient, NewSocket};
 use crate::config::{Config, PeerAddress};
 use crate::state::admission::admit;
 use crate::state::groups_thread::{LinkNews, Linked};
@@ -138,14 +138,14 @@ pub fn hand_over(
     let Linked { stream, mut tls, .. } = linked;
     stream.set_nonblocking(true)?;
     let wire = &mut Wire::new(&stream, &mut tls);
-    if let Some((client, driver)) = admit(shared, stream.as_fd(), wire, address, None) {
-        let connection = NewConnection { stream, tls, address, counted: shared.clients.connect() };
-        let (id, is_unauthenticated) = (client.id, !driver.profile().is_authenticated);
-        let (held, request) = (shared.clients.memory.hold(driver.own_bytes()), None);
+    if let Some((client, connection)) = admit(shared, stream.as_fd(), wire, address, None) {
+        let new_socket = NewSocket { stream, tls, address, counted: shared.clients.connect() };
+        let (id, is_unauthenticated) = (client.id, !connection.profile().is_authenticated);
+        let (held, request) = (shared.clients.memory.hold(connection.own_bytes()), None);
         shared.loops.adopt(MovedClient {
-            connection,
+            new_socket,
             id,
-            driver,
+            connection,
             held,
             is_unauthenticated,
             request,

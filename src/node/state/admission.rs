@@ -120,14 +120,14 @@ pub fn admit(
     }
     client.map(|client| {
         client.note_socket(&socket, shared.config.unix_socket.unixsocket.as_deref());
-        let driver =
-            new_driver(shared, &client, is_at_sentinel_port(shared, socket), certified_names);
-        (client, driver)
+        let connection =
+            new_connection(shared, &client, is_at_sentinel_port(shared, socket), certified_names);
+        (client, connection)
     })
 }
 
 /// The connection of a newly registered client.
-pub fn new_driver(
+pub fn new_connection(
     shared: &Shared,
     client: &ConnectedClient,
     is_at_sentinel_port: bool,

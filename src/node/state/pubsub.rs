@@ -26,7 +26,7 @@
 //!    `src/node/clients/registry.rs:tell` queues the message for each, and closes a client that
 //!    does not read. Keyspace notifications come the same way, from the apply thread of each node
 //!    (`tell_changes`).
-//! 5. `src/node/frontend/loops.rs:tell` and `src/node/frontend/conn.rs:take_pushes` write it
+//! 5. `src/node/frontend/loops.rs:tell` and `src/node/frontend/loop_socket.rs:take_pushes` write it
 //!    between two replies. `src/protocol/framing/push.rs:encoded` makes its bytes once for each
 //!    protocol.
 

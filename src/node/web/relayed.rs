@@ -13,7 +13,7 @@ use std::os::unix::net::UnixStream;
 use std::sync::Arc;
 
 use crate::clients::counted::CountGuard;
-use crate::clients::mailbox::{MovedClient, NewConnection};
+use crate::clients::mailbox::{MovedClient, NewSocket};
 use crate::clients::registry::ConnectedClient;
 use crate::state::admission::admit;
 use crate::state::shared::Shared;
@@ -46,22 +46,23 @@ impl RelayedClient {
         let _counted = shared.clients.connect();
         // A browser presents its certificate on behalf of any site, so a certificate is no login
         // here.
-        let Some((client, driver)) = admit(shared, socket.as_fd(), &mut far, address, None) else {
+        let Some((client, connection)) = admit(shared, socket.as_fd(), &mut far, address, None)
+        else {
             return Ok(RelayedClient { stream, client: None, began_open: false, _counted });
         };
-        let began_open = driver.profile().is_authenticated;
+        let began_open = connection.profile().is_authenticated;
         // A loop only reads, writes, peeks and shuts down, which every stream socket can do.
         let far = TcpStream::from(OwnedFd::from(far));
         let counted = shared.clients.connect();
-        let connection = NewConnection { stream: far, tls: None, address, counted };
+        let new_socket = NewSocket { stream: far, tls: None, address, counted };
         // An adopted client is never taken for a peer or a browser, whatever its first bytes are.
         // Until its login, the relay itself counts as an unauthenticated connection.
         let (id, is_unauthenticated) = (client.id, false);
-        let (held, request) = (shared.clients.memory.hold(driver.own_bytes()), None);
+        let (held, request) = (shared.clients.memory.hold(connection.own_bytes()), None);
         shared.loops.adopt(MovedClient {
-            connection,
+            new_socket,
             id,
-            driver,
+            connection,
             held,
             is_unauthenticated,
             request,

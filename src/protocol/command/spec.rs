@@ -39,7 +39,7 @@ pub enum Handler {
     /// Parses a command that needs the Lua interpreter.
     Script(fn(Args<'_>) -> Result<JobStep, Reply>),
     /// Runs at once, on the state of the connection.
-    Session(fn(Args<'_>, &mut ConnState) -> HandlerResult),
+    Connection(fn(Args<'_>, &mut ConnState) -> HandlerResult),
     /// Answers from the table of commands alone.
     Catalog(fn(Args<'_>, &'static [CommandSpec]) -> Result<Reply, Reply>),
     /// Runs at once, on the state of the connection and the table of commands (ACL).
@@ -132,7 +132,7 @@ impl CommandSpecExt for CommandSpec {
         table: &'static [CommandSpec],
     ) -> HandlerResult {
         match self.handler {
-            Handler::Session(run) => run(args, conn),
+            Handler::Connection(run) => run(args, conn),
             Handler::Access(run) => run(args, conn, table),
             Handler::Catalog(describe) => {
                 /// COMMAND GETKEYSANDFLAGS answers each key with two lists.

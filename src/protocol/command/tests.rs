@@ -56,7 +56,7 @@ fn no_command_reads_words_that_its_arity_does_not_promise() {
                 match spec.handler {
                     Handler::Store(parse) => drop(parse(args)),
                     Handler::Script(parse) => drop(parse(args)),
-                    Handler::Session(run) => drop(run(args, &mut conn())),
+                    Handler::Connection(run) => drop(run(args, &mut conn())),
                     Handler::Catalog(describe) => drop(describe(args, TABLE)),
                     Handler::Access(run) => drop(run(args, &mut conn(), TABLE)),
                     Handler::With | Handler::Transaction(_) => drop(admit(&conn(), args)),

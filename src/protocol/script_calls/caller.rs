@@ -82,7 +82,7 @@ pub struct ScriptConn {
     /// True unless the current call was refused before it ran.
     is_admitted: bool,
     /// True once a command may have changed the state of the connection.
-    has_run_session_command: bool,
+    has_run_connection_command: bool,
     /// The error for a command that adds data, if the script may not add any.
     oom_reason: Rejected,
 }
@@ -195,7 +195,7 @@ impl Caller {
         spare: Option<Box<ScriptConn>>,
     ) -> Box<ScriptConn> {
         let spare = spare.filter(|spare| {
-            !spare.has_run_session_command
+            !spare.has_run_connection_command
                 && spare.conn.profile.user == self.user
                 && spare.conn.knows_users == self.knows_users
                 && Arc::ptr_eq(&spare.conn.server_info, &self.server_info)
@@ -209,7 +209,7 @@ impl Caller {
                 conn,
                 spans,
                 is_admitted: false,
-                has_run_session_command: false,
+                has_run_connection_command: false,
                 oom_reason: Rejected::OutOfMemory,
             })
         });
@@ -271,8 +271,8 @@ impl ScriptConn {
                     Err(reply) => Err(reply),
                 }
             }
-            Handler::Session(run) => {
-                self.has_run_session_command = true;
+            Handler::Connection(run) => {
+                self.has_run_connection_command = true;
                 run(args, conn)
             }
             Handler::Catalog(describe) => describe(args, TABLE).map(HandlerResponse::plain),

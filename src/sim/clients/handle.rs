@@ -4,7 +4,7 @@ use nodesync_base::rng::Rng;
 use nodesync_base::types::Database;
 
 use crate::journal::Journal;
-use crate::node::sessions::accept;
+use crate::node::connections::accept;
 use crate::parts::{Deployment, Environment};
 use crate::plan::Plan;
 use crate::report::Coverage;

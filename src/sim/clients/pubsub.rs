@@ -11,7 +11,7 @@ use nodesync_service::{Connection, Listeners};
 
 use crate::journal::Journal;
 use crate::mutant::Mutant;
-use crate::node::sessions::{RecordingView, converse, server_info};
+use crate::node::connections::{RecordingView, converse, server_info};
 use crate::parts::Environment;
 use crate::plan::Plan;
 use crate::report::Coverage;
@@ -82,8 +82,8 @@ impl<'a> Talkers<'a> {
         let messages = 1 + rng.below(3);
         let node = rng.below(self.nodes.len() as u64) as usize;
         self.scheduler.after(pause, SimEvent::Talk);
-        let Talker { node: own, life, ref driver, .. } = self.audience.talkers[at];
-        if driver.is_none() || self.nodes[own].life() != Some(life) {
+        let Talker { node: own, life, ref connection, .. } = self.audience.talkers[at];
+        if connection.is_none() || self.nodes[own].life() != Some(life) {
             if self.connect_talker(at, node) {
                 self.request(at, &["HELLO 3".to_owned(), TOPICS[topic].to_owned()]);
             }
@@ -104,7 +104,7 @@ impl<'a> Talkers<'a> {
                 let talker = &mut self.audience.talkers[at];
                 let mut line = || {
                     talker.said += 1;
-                    format!("{command}{channel} {}", text(talker.connection, talker.said))
+                    format!("{command}{channel} {}", text(talker.connection_id, talker.said))
                 };
                 let lines: Vec<String> = (0..messages).map(|_| line()).collect();
                 self.request(at, &lines);
@@ -118,22 +118,24 @@ impl<'a> Talkers<'a> {
             return false;
         };
         self.audience.connections += 1;
-        let connection = self.audience.connections;
-        let driver = Some(Box::new(Connection::new(
-            connection,
+        let connection_id = self.audience.connections;
+        let connection = Some(Box::new(Connection::new(
+            connection_id,
             server_info(self.nodes[node].id, &self.plan.limits),
             self.plan.request_timeout,
         )));
-        let talker = Talker { node, life, connection, driver, ..Talker::default() };
+        let talker = Talker { node, life, connection_id, connection, ..Talker::default() };
         self.audience.talkers[at] = talker;
         true
     }
 
     /// A talker is gone, and the node forgets what it has listened to.
     fn hang_up_talker(&mut self, at: usize) {
-        let Talker { node, connection, driver, .. } = &mut self.audience.talkers[at];
-        if let (Some(driver), Some(process)) = (driver.take(), &mut self.nodes[*node].process) {
-            process.subscriptions.change(*connection, &at, &driver.unsubscribe_all_change());
+        let Talker { node, connection_id, connection, .. } = &mut self.audience.talkers[at];
+        if let (Some(connection), Some(process)) =
+            (connection.take(), &mut self.nodes[*node].process)
+        {
+            process.subscriptions.change(*connection_id, &at, &connection.unsubscribe_all_change());
         }
     }
 
@@ -141,15 +143,17 @@ impl<'a> Talkers<'a> {
     fn request(&mut self, at: usize, lines: &[String]) {
         let node = self.audience.talkers[at].node;
         let clocks = self.nodes[node].clocks(self.scheduler.now());
-        let Talker { connection, driver, .. } = &mut self.audience.talkers[at];
-        let connection = *connection;
-        let (Some(driver), Some(process)) = (driver, &self.nodes[node].process) else { return };
+        let Talker { connection_id, connection, .. } = &mut self.audience.talkers[at];
+        let connection_id = *connection_id;
+        let (Some(connection), Some(process)) = (connection, &self.nodes[node].process) else {
+            return;
+        };
         let bytes = Vec::from_iter(lines.iter().map(|line| encoded(line))).concat();
-        driver.space()[..bytes.len()].copy_from_slice(&bytes);
-        driver.filled(bytes.len());
+        connection.space()[..bytes.len()].copy_from_slice(&bytes);
+        connection.filled(bytes.len());
         let store = process.writer.store();
         let view = RecordingView::new(clocks, process, &store);
-        let output = converse(driver, &view);
+        let output = converse(connection, &view);
         let talk = view.talk.into_inner();
         if output.split(|&byte| byte == b'\n').any(|line| line.starts_with(b"-")) {
             let how = format!("{lines:?}: {}", output.escape_ascii());
@@ -161,7 +165,7 @@ impl<'a> Talkers<'a> {
             match talk {
                 Talk::Listen(listening) => {
                     if let Some(process) = &mut self.nodes[node].process {
-                        process.subscriptions.change(connection, &at, &listening);
+                        process.subscriptions.change(connection_id, &at, &listening);
                     }
                 }
                 Talk::Publish(publication) => self.publish(node, publication),
@@ -245,15 +249,15 @@ impl<'a> Talkers<'a> {
     /// A talker hears a message.
     fn hear(&mut self, at: usize, push: &Push) {
         let talker = &mut self.audience.talkers[at];
-        let Some(driver) = &mut talker.driver else { return };
-        if !driver.listens() || !driver.push(push) {
+        let Some(connection) = &mut talker.connection else { return };
+        if !connection.listens() || !connection.push(push) {
             let how = format!("{talker:?}: {push:?}");
             return self.journal.fail("a message is for one who listens", how);
         }
-        for (connection, number) in messages(&driver.output().take()) {
-            let latest = talker.heard.insert(connection, number).unwrap_or(0);
+        for (connection_id, number) in messages(&connection.output().take()) {
+            let latest = talker.heard.insert(connection_id, number).unwrap_or(0);
             if number <= latest {
-                let text = text(connection, number);
+                let text = text(connection_id, number);
                 let how = format!("{text} comes after number {latest} to {talker:?}");
                 return self.journal.fail("a listener hears each message once, and in order", how);
             }

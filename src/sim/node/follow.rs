@@ -10,7 +10,7 @@ use nodesync_protocol::{Limits, ReplicationTranslator};
 use nodesync_service::{Follower, FollowerAction, Inbox, ReplyTo, Request};
 
 use super::handle::Node;
-use crate::node::sessions::server_info;
+use crate::node::connections::server_info;
 use crate::state::SimEvent;
 use crate::state::source::FollowThread;
 

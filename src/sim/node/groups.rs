@@ -26,11 +26,11 @@ use nodesync_service::{
 };
 use nodesync_store::{Change, ReaderJob, Resolution, Snapshot, Store, Writer};
 
+use super::connections::{server_info, with_notifications};
 use super::group_mutants::{
     decide_alone, hide_arrivals, hide_lapse, hide_versions, spoil_call, spoil_request, take_back,
 };
 use super::handle::Node;
-use super::sessions::{server_info, with_notifications};
 use super::threads::Threads;
 use crate::mutant::Mutant;
 use crate::state::ids::position_of;

@@ -16,7 +16,7 @@ use nodesync_service::{
     Signal, Throttling, WakeUps, WorkPermit,
 };
 
-use super::sessions::RecordingView;
+use super::connections::RecordingView;
 use crate::state::sleepers::Sleeper;
 
 /// Of the signals, only the node's progress wakes a client. Readers of CHANGES look again at random

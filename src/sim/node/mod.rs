@@ -5,6 +5,7 @@
 
 mod apply;
 mod archive;
+pub mod connections;
 mod defrag;
 mod directory;
 mod disk_work;
@@ -31,7 +32,6 @@ pub mod repair;
 mod residency;
 mod scripts;
 mod search;
-pub mod sessions;
 pub mod sweeps;
 mod threads;
 mod turns;

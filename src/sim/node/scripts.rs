@@ -28,8 +28,8 @@ use nodesync_service::{
 };
 use nodesync_store::Store;
 
+use super::connections::server_info;
 use super::handle::Node;
-use super::sessions::server_info;
 use super::threads::Threads;
 use crate::features::Feature;
 use crate::state::sleepers::Sleeper;

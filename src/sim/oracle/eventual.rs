@@ -67,7 +67,7 @@ pub struct EventualWrites {
     /// The newest writes that any node has applied.
     merged: Versions,
     /// For each connection: the newest writes that were acknowledged on it.
-    sessions: BTreeMap<usize, Versions>,
+    written_by_connection: BTreeMap<usize, Versions>,
     /// True if tombstones end by their age.
     has_short_horizon: bool,
 }
@@ -90,7 +90,7 @@ impl EventualWrites {
             left: vec![Version::default(); size],
             lost: vec![Version::default(); size],
             merged: Versions::new(),
-            sessions: BTreeMap::new(),
+            written_by_connection: BTreeMap::new(),
             has_short_horizon,
         }
     }
@@ -181,7 +181,7 @@ impl EventualWrites {
         writes: &[Write],
         layout: Option<&Layout>,
     ) -> Checked {
-        let written = self.sessions.entry(connection).or_default();
+        let written = self.written_by_connection.entry(connection).or_default();
         let falls = writes.iter().find(|write| version(written, write.key()) >= write.version());
         if let Some(write) = falls {
             let how = format!("{node}: {write:?} after {:?}", version(written, write.key()));
@@ -210,7 +210,8 @@ impl EventualWrites {
         outcome: &Outcome,
         membership: Option<&Membership>,
     ) -> Checked {
-        let Some(written) = self.sessions.get(&connection).map(|it| version(it, key)) else {
+        let Some(written) = self.written_by_connection.get(&connection).map(|it| version(it, key))
+        else {
             return Ok(());
         };
         // Each value is written once, so a value tells its version. An absent key tells one only if

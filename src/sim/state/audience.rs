@@ -31,9 +31,9 @@ pub struct Talker {
     pub node: usize,
     pub life: u64,
     /// Names its connection.
-    pub connection: u64,
+    pub connection_id: u64,
     /// `None` while it has no connection.
-    pub driver: Option<Box<Connection>>,
+    pub connection: Option<Box<Connection>>,
     /// The number of its latest message.
     pub said: u64,
     /// The latest message that it has heard on this connection from each other one.
@@ -61,7 +61,7 @@ pub struct RelayPacket {
 
 impl fmt::Debug for Talker {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "talker {} at #{}: {:?}", self.connection, self.node, self.heard)
+        write!(f, "talker {} at #{}: {:?}", self.connection_id, self.node, self.heard)
     }
 }
 
@@ -74,16 +74,16 @@ impl Audience {
 }
 
 /// The text of a message: the connection that it comes from, and its number there.
-pub fn text(connection: u64, number: u64) -> String {
-    format!("m{connection}-{number}")
+pub fn text(connection_id: u64, number: u64) -> String {
+    format!("m{connection_id}-{number}")
 }
 
 /// The messages in the bytes that a talker gets.
 pub fn messages(bytes: &[u8]) -> Vec<(u64, u64)> {
     let message = |line: &[u8]| {
         let text = std::str::from_utf8(line.strip_prefix(b"m")?).ok()?;
-        let (connection, number) = text.split_once('-')?;
-        Some((connection.parse().ok()?, number.parse().ok()?))
+        let (connection_id, number) = text.split_once('-')?;
+        Some((connection_id.parse().ok()?, number.parse().ok()?))
     };
     bytes.split(|byte| matches!(byte, b'\r' | b'\n')).filter_map(message).collect()
 }

@@ -26,7 +26,7 @@ pub struct SimConnection {
     /// The loop that serves it, by its place in the process.
     pub client_loop: usize,
     /// `None` once the connection is closed.
-    pub driver: Option<Box<Connection>>,
+    pub connection: Option<Box<Connection>>,
     pub waits_for: WaitsFor,
     /// Bytes that the session has not taken yet.
     pub inbox: Vec<u8>,
@@ -47,7 +47,7 @@ impl fmt::Debug for SimConnection {
 impl SimConnection {
     /// True while both ends have it open.
     pub fn is_open(&self) -> bool {
-        self.driver.is_some()
+        self.connection.is_some()
     }
 
     /// The time at which bytes reach the node: at `earliest`, or after those sent before them.

@@ -44,7 +44,7 @@ struct FeedReader {
     node: usize,
     life: u64,
     /// `None` while it has no connection.
-    driver: Option<Box<Connection>>,
+    connection: Option<Box<Connection>>,
     /// The index to go on from, and the node that has returned it. `None`: begin at the present
     /// one.
     position: Option<(Index, usize)>,
@@ -88,13 +88,13 @@ impl FeedReaders {
         let at = self.rng.below(self.readers.len() as u64) as usize;
         let leaves = self.rng.chance(1, 20);
         let to = self.rng.below(nodes.len() as u64) as usize;
-        let FeedReader { node, life, ref driver, position, call } = self.readers[at];
-        if leaves || driver.is_none() || nodes[node].life() != Some(life) {
+        let FeedReader { node, life, ref connection, position, call } = self.readers[at];
+        if leaves || connection.is_none() || nodes[node].life() != Some(life) {
             // A reply on its way is lost.
             let life = nodes[to].life();
-            let driver = life.map(|_| Box::new(open(at as u64, &nodes[to])));
+            let connection = life.map(|_| Box::new(open(at as u64, &nodes[to])));
             let life = life.unwrap_or_default();
-            self.readers[at] = FeedReader { node: to, life, driver, position, call: None };
+            self.readers[at] = FeedReader { node: to, life, connection, position, call: None };
             return None;
         }
         if nodes[node].paused {
@@ -102,10 +102,10 @@ impl FeedReaders {
         }
         let bytes = if call.is_none() { encoded(&self.draw_call(at, nodes)) } else { Vec::new() };
         let reader = &mut self.readers[at];
-        let driver = reader.driver.as_mut()?;
-        driver.space()[..bytes.len()].copy_from_slice(&bytes);
-        driver.filled(bytes.len());
-        let output = serve(&nodes[node], driver)?;
+        let connection = reader.connection.as_mut()?;
+        connection.space()[..bytes.len()].copy_from_slice(&bytes);
+        connection.filled(bytes.len());
+        let output = serve(&nodes[node], connection)?;
         // Without output the call is still blocked.
         let call = reader.call.take_if(|_| !output.is_empty())?;
         Some(FeedAnswer { at, call, output })

@@ -34,12 +34,12 @@ pub struct RedisReplica {
     index: Index,
     /// The code of each library of functions, by its name.
     libraries: BTreeMap<Vec<u8>, Vec<u8>>,
-    connection: Option<ReplicaLink>,
+    link: Option<ReplicaLink>,
 }
 
 struct ReplicaLink {
     life: u64,
-    driver: Box<Connection>,
+    connection: Box<Connection>,
     /// The bytes that the node has sent, and the replica has not received yet.
     in_transit: Vec<u8>,
     /// `None` until PSYNC has its reply.
@@ -55,8 +55,8 @@ impl fmt::Debug for RedisReplica {
 impl RedisReplica {
     /// A replica without data.
     pub fn new(seed: u64) -> RedisReplica {
-        let (node, position, index, libraries, connection) = Default::default();
-        RedisReplica { rng: Rng::new(seed), node, position, index, libraries, connection }
+        let (node, position, index, libraries, link) = Default::default();
+        RedisReplica { rng: Rng::new(seed), node, position, index, libraries, link }
     }
 
     /// The replica connects, loses its connection, or receives. `open` makes a session at a node.
@@ -71,27 +71,27 @@ impl RedisReplica {
     ) -> Checked {
         let node = &nodes[self.node];
         let is_up = |it: &ReplicaLink| node.life() == Some(it.life);
-        let connection = self.connection.take().filter(is_up).filter(|_| !self.rng.chance(1, 15));
-        let (Some(mut connection), Some(process)) = (connection, &node.process) else {
+        let link = self.link.take().filter(is_up).filter(|_| !self.rng.chance(1, 15));
+        let (Some(mut link), Some(process)) = (link, &node.process) else {
             self.connect(nodes, open);
             return Ok(());
         };
         if !node.paused {
-            let Some(output) = serve(node, &mut connection.driver) else { return Ok(()) };
-            let is_idle = output.is_empty() && connection.in_transit.is_empty();
-            connection.in_transit.extend(output);
-            if is_idle && connection.stream.is_some() {
+            let Some(output) = serve(node, &mut link.connection) else { return Ok(()) };
+            let is_idle = output.is_empty() && link.in_transit.is_empty();
+            link.in_transit.extend(output);
+            if is_idle && link.stream.is_some() {
                 self.check_whole(process, history)?;
             }
         }
-        if connection.stream.is_none() && !connection.in_transit.is_empty() {
-            connection.stream = self.take_reply(&mut connection.in_transit, process, coverage)?;
-            if connection.stream.is_none() {
+        if link.stream.is_none() && !link.in_transit.is_empty() {
+            link.stream = self.take_reply(&mut link.in_transit, process, coverage)?;
+            if link.stream.is_none() {
                 return Ok(());
             }
         }
-        self.receive(&mut connection, history)?;
-        self.connection = Some(connection);
+        self.receive(&mut link, history)?;
+        self.link = Some(link);
         Ok(())
     }
 
@@ -100,16 +100,16 @@ impl RedisReplica {
             self.node = self.rng.below(nodes.len() as u64) as usize;
         }
         let Some(life) = nodes[self.node].life() else { return };
-        let mut driver = Box::new(open(&nodes[self.node]));
+        let mut connection = Box::new(open(&nodes[self.node]));
         // Such a replica has the expiries of fields.
-        send(&mut driver, "REPLCONF version 9.1.0");
+        send(&mut connection, "REPLCONF version 9.1.0");
         match &self.position {
             Some(Position { id, offset }) => {
-                send(&mut driver, &format!("PSYNC {id} {}", offset + 1))
+                send(&mut connection, &format!("PSYNC {id} {}", offset + 1))
             }
-            None => send(&mut driver, "PSYNC ? -1"),
+            None => send(&mut connection, "PSYNC ? -1"),
         }
-        self.connection = Some(ReplicaLink { life, driver, in_transit: Vec::new(), stream: None });
+        self.link = Some(ReplicaLink { life, connection, in_transit: Vec::new(), stream: None });
     }
 
     /// Takes the replies of the handshake, which the node has just sent. `None` after a refusal.
@@ -142,8 +142,8 @@ impl RedisReplica {
     }
 
     /// Receives some of the bytes in transit, applies whole transactions, and acknowledges them.
-    fn receive(&mut self, connection: &mut ReplicaLink, history: &ChangeHistory) -> Checked {
-        let ReplicaLink { driver, in_transit, stream: Some(stream), .. } = connection else {
+    fn receive(&mut self, link: &mut ReplicaLink, history: &ChangeHistory) -> Checked {
+        let ReplicaLink { connection, in_transit, stream: Some(stream), .. } = link else {
             return Ok(());
         };
         let len_max = [0, 30, 500, usize::MAX][self.rng.below(4) as usize];
@@ -155,7 +155,7 @@ impl RedisReplica {
             position.offset = stream.offset();
         }
         if self.rng.chance(1, 3) {
-            send(driver, &format!("REPLCONF ACK {}", stream.offset()));
+            send(connection, &format!("REPLCONF ACK {}", stream.offset()));
         }
         Ok(())
     }
@@ -240,8 +240,8 @@ fn libraries_of(process: &Process) -> BTreeMap<Vec<u8>, Vec<u8>> {
     libraries.iter().map(|it| (it.name.clone().into_bytes(), it.code.to_vec())).collect()
 }
 
-fn send(driver: &mut Connection, line: &str) {
+fn send(connection: &mut Connection, line: &str) {
     let bytes = encoded(line);
-    driver.space()[..bytes.len()].copy_from_slice(&bytes);
-    driver.filled(bytes.len());
+    connection.space()[..bytes.len()].copy_from_slice(&bytes);
+    connection.filled(bytes.len());
 }

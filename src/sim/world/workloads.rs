@@ -11,7 +11,7 @@ use super::World;
 use crate::clients::Talkers;
 use crate::features::Feature;
 use crate::journal::Checked;
-use crate::node::sessions::{RecordingView, converse, feed_replica, server_info};
+use crate::node::connections::{RecordingView, converse, feed_replica, server_info};
 use crate::oracle::search::{count_answer, misfit, promise};
 use crate::parts::{Deployment, Environment, Workloads};
 use crate::stage::Stage;
@@ -87,10 +87,13 @@ impl World {
                 self.env.plan.request_timeout,
             )
         };
-        let serve = |node: &SimNode, driver: &mut Connection| {
+        let serve = |node: &SimNode, connection: &mut Connection| {
             let process = node.process.as_ref()?;
             let clocks = node.clocks(now);
-            Some(converse(driver, &RecordingView::new(clocks, process, &process.writer.store())))
+            Some(converse(
+                connection,
+                &RecordingView::new(clocks, process, &process.writer.store()),
+            ))
         };
         if let Some(answer) = self.workloads.feed_readers.turn(&self.group.nodes, open, serve) {
             let Deployment { nodes, oracle, .. } = &self.group;
@@ -102,12 +105,12 @@ impl World {
         let open = |node: &SimNode| {
             Connection::new(0, server_info(node.id, &plan.limits), plan.request_timeout)
         };
-        let serve = |node: &SimNode, driver: &mut Connection| {
+        let serve = |node: &SimNode, connection: &mut Connection| {
             let process = node.process.as_ref()?;
             let store = process.writer.store();
             let (Now(monotonic), wall) = node.clocks(now);
             let clocks = (Now(monotonic * REPLICA_CLOCK_SPEED), wall);
-            feed_replica(driver, &RecordingView::new(clocks, process, &store))
+            feed_replica(connection, &RecordingView::new(clocks, process, &store))
         };
         let replica = &mut self.workloads.redis_replica;
         journal.check(replica.turn(nodes, &oracle.changes, coverage, open, serve));

@@ -12,16 +12,16 @@ use std::time::Instant;
 use nodesync_service::{Answer, Connection, Inbox, Next, ReplyTo, RequestHandle, Ticket};
 
 use crate::clients::registry::ConnectedClient;
-use crate::frontend::connection::leave;
+use crate::frontend::socket_rules::leave;
 use crate::frontend::view::{ClientView, TurnTime};
-use crate::state::admission::new_driver;
+use crate::state::admission::new_connection;
 use crate::state::shared::Shared;
 
 /// A client whose answers go to an inbox of its caller. Dropping it ends the client.
 pub struct InboxClient {
     shared: Arc<Shared>,
     client: Arc<ConnectedClient>,
-    driver: Connection,
+    connection: Connection,
     ticket: Ticket,
     /// The current request, which waits for its answer.
     open: Option<RequestHandle>,
@@ -44,13 +44,13 @@ pub enum InboxNext {
 impl InboxClient {
     pub(crate) fn new(shared: &Arc<Shared>, address: SocketAddr) -> Option<InboxClient> {
         let client = shared.clients.enter(address, shared.client_slots())?;
-        let driver = new_driver(shared, &client, false, None);
-        Some(InboxClient { shared: Arc::clone(shared), client, driver, ticket: 0, open: None })
+        let connection = new_connection(shared, &client, false, None);
+        Some(InboxClient { shared: Arc::clone(shared), client, connection, ticket: 0, open: None })
     }
 
     /// The buffer for the client's next bytes. Ask for it before each read.
     pub fn space(&mut self) -> &mut [u8] {
-        self.driver.space()
+        self.connection.space()
     }
 
     /// Adds `len` bytes that were read into the space.
@@ -58,13 +58,13 @@ impl InboxClient {
     /// # Panics
     /// If the space was shorter.
     pub fn filled(&mut self, len: usize) {
-        self.driver.filled(len);
+        self.connection.filled(len);
         self.client.traffic.add_input(len);
     }
 
     /// Takes the output for the client.
     pub fn take_output(&mut self) -> Vec<u8> {
-        let output = self.driver.output().take();
+        let output = self.connection.output().take();
         self.client.traffic.add_output(output.len());
         output
     }
@@ -75,9 +75,9 @@ impl InboxClient {
         let turn = TurnTime::begin(&self.shared);
         let view = ClientView { shared: &self.shared, client: &self.client, turn };
         loop {
-            match self.driver.next(&view) {
+            match self.connection.next(&view) {
                 Next::Read => {
-                    self.driver.rest(&view);
+                    self.connection.rest(&view);
                     return InboxNext::Read;
                 }
                 Next::Flush => return InboxNext::Flush,
@@ -104,7 +104,7 @@ impl InboxClient {
         if ticket == self.ticket && self.open.take().is_some() {
             let turn = TurnTime::begin(&self.shared);
             let view = ClientView { shared: &self.shared, client: &self.client, turn };
-            self.driver.complete(&view, answer.for_one_client());
+            self.connection.complete(&view, answer.for_one_client());
         }
     }
 
@@ -123,6 +123,6 @@ impl Drop for InboxClient {
         if let Some(open) = self.open {
             self.shared.core.cancel(open);
         }
-        leave(&self.shared, &self.client, &mut self.driver);
+        leave(&self.shared, &self.client, &mut self.connection);
     }
 }

@@ -16,10 +16,10 @@ use mio::{Interest, Registry, Token};
 use nodesync_client::tls::{Tls, Wire};
 
 use super::ServingLoop;
-use crate::clients::mailbox::{LoopMailbox, MovedClient, NewConnection};
+use crate::clients::mailbox::{LoopMailbox, MovedClient, NewSocket};
 use crate::clients::unauthenticated::{ConnectionHandle, UnauthenticatedGuard};
-use crate::frontend::conn::{Conn, ConnClient, SocketStage};
-use crate::frontend::connection::{Caller, FIRST_BYTE_TIMEOUT, caller, leave};
+use crate::frontend::loop_socket::{LoopSocket, SocketClient, SocketStage};
+use crate::frontend::socket_rules::{Caller, FIRST_BYTE_TIMEOUT, caller, leave};
 use crate::state::admission::{
     admit, certified_names, is_certified, is_crowded, starts_unauthenticated,
 };
@@ -38,20 +38,20 @@ fn login_guard(
 
 impl ServingLoop<'_> {
     /// Adds a new connection.
-    pub(super) fn take(&mut self, registry: &Registry, connection: NewConnection) {
-        let NewConnection { stream, tls, address, counted } = connection;
+    pub(super) fn take(&mut self, registry: &Registry, new_socket: NewSocket) {
+        let NewSocket { stream, tls, address, counted } = new_socket;
         let is_crowded = is_crowded(self.shared);
         let until = is_crowded.then(|| Instant::now() + FIRST_BYTE_TIMEOUT);
         let mut stream = TcpStream::from_std(stream);
-        let entry = self.conns.vacant_entry();
+        let entry = self.sockets.vacant_entry();
         let (key, both) = (entry.key(), Interest::READABLE | Interest::WRITABLE);
         if let Err(error) = registry.register(&mut stream, Token(key), both) {
             self.shared.log_limiter.warn(&format!("Cannot serve {}: {error}", address.ip()));
             return;
         }
-        let conn = entry.insert(Conn::new(stream, tls, address, counted, until));
+        let socket = entry.insert(LoopSocket::new(stream, tls, address, counted, until));
         if starts_unauthenticated(self.shared) {
-            conn.login_guard = Some(login_guard(self.shared, self.mailbox, key, address.ip()));
+            socket.login_guard = Some(login_guard(self.shared, self.mailbox, key, address.ip()));
         }
         if is_crowded {
             self.watched.watch(key);
@@ -60,18 +60,18 @@ impl ServingLoop<'_> {
 
     /// Adds a client that moves here from its own thread.
     pub(super) fn adopt(&mut self, registry: &Registry, moved: MovedClient) {
-        let MovedClient { connection, id, driver, held, is_unauthenticated, request } = moved;
+        let MovedClient { new_socket, id, connection, held, is_unauthenticated, request } = moved;
         let client = self.shared.clients.get(id).expect("only its front end removes a client");
-        let NewConnection { stream, tls, address, counted } = connection;
+        let NewSocket { stream, tls, address, counted } = new_socket;
         let mut stream = TcpStream::from_std(stream);
-        let (key, both) = (self.conns.vacant_key(), Interest::READABLE | Interest::WRITABLE);
-        let mut client = ConnClient::new(&self.shared.clients, client, driver);
+        let (key, both) = (self.sockets.vacant_key(), Interest::READABLE | Interest::WRITABLE);
+        let mut client = SocketClient::new(&self.shared.clients, client, connection);
         if let Err(error) = registry.register(&mut stream, Token(key), both) {
             self.shared.log_limiter.warn(&format!("Cannot serve {}: {error}", address.ip()));
-            return leave(self.shared, &client.client, &mut client.driver);
+            return leave(self.shared, &client.client, &mut client.connection);
         }
         drop(held);
-        client.charge.update(&mut client.driver, false);
+        client.charge.update(&mut client.connection, false);
         client.client.set_place(self.mailbox, key);
         if let Some(request) = request {
             self.shared.coalescer.lock().adopt(self.client(key), request);
@@ -79,19 +79,22 @@ impl ServingLoop<'_> {
         }
         // A stop must wait for the replies that the client may still have.
         client.busy = Some(self.shared.clients.busy());
-        let conn = self.conns.vacant_entry().insert(Conn::new(stream, tls, address, counted, None));
+        let socket = self
+            .sockets
+            .vacant_entry()
+            .insert(LoopSocket::new(stream, tls, address, counted, None));
         if is_unauthenticated {
             // The time limit for AUTH still counts from the client's arrival.
             let place = ConnectionHandle::Loop { mailbox: Arc::clone(self.mailbox), key };
             let login_guard =
                 self.shared.connections.await_login(client.client.since, address.ip(), place);
             login_guard.set_is_client(true);
-            conn.login_guard = Some(login_guard);
+            socket.login_guard = Some(login_guard);
         }
-        conn.stage = SocketStage::Client(Box::new(client));
+        socket.stage = SocketStage::Client(Box::new(client));
         // Try a read: the system does not report bytes that TLS has decrypted already.
-        conn.is_readable = true;
-        if conn.has_left_while_blocked() {
+        socket.is_readable = true;
+        if socket.has_left_while_blocked() {
             return self.remove(key);
         }
         self.resume(key);
@@ -100,24 +103,25 @@ impl ServingLoop<'_> {
     /// Detects the kind of a connection by its first bytes. Keeps a client, and gives any other
     /// kind to a thread of the pool.
     pub(super) fn identify(&mut self, registry: &Registry, key: usize) {
-        let Some(conn) = self.conns.get_mut(key) else { return };
+        let Some(socket) = self.sockets.get_mut(key) else { return };
         let caller =
-            match caller::<TcpStream>(self.shared, &conn.stream, &mut conn.tls, conn.address) {
+            match caller::<TcpStream>(self.shared, &socket.stream, &mut socket.tls, socket.address)
+            {
                 Ok(Some(caller)) => caller,
                 Err(error) if error.kind() == ErrorKind::WouldBlock => {
-                    conn.is_readable = false;
+                    socket.is_readable = false;
                     // A handshake must end in time, also on a node without a password.
-                    match conn.tls.as_ref().map(Tls::is_handshaking) {
-                        Some(true) if conn.login_guard.is_none() => {
-                            let ip = conn.address.ip();
-                            conn.login_guard =
+                    match socket.tls.as_ref().map(Tls::is_handshaking) {
+                        Some(true) if socket.login_guard.is_none() => {
+                            let ip = socket.address.ip();
+                            socket.login_guard =
                                 Some(login_guard(self.shared, self.mailbox, key, ip));
                         }
                         Some(false)
                             if !starts_unauthenticated(self.shared)
-                                || is_certified(self.shared, conn.tls.as_ref()) =>
+                                || is_certified(self.shared, socket.tls.as_ref()) =>
                         {
-                            conn.login_guard = None
+                            socket.login_guard = None
                         }
                         _ => {}
                     }
@@ -127,27 +131,27 @@ impl ServingLoop<'_> {
                 Err(_) => return self.remove(key),
             };
         if caller != Caller::Client {
-            let conn = self.conns.remove(key);
-            let address = conn.address.ip();
-            if let Err(error) = conn.hand_to_the_pool(self.shared, registry, caller) {
+            let socket = self.sockets.remove(key);
+            let address = socket.address.ip();
+            if let Err(error) = socket.hand_to_the_pool(self.shared, registry, caller) {
                 self.shared.log_limiter.warn(&format!("Cannot serve {address}: {error}"));
             }
             return;
         }
-        let names = certified_names(self.shared, conn.tls.as_ref());
-        let mut wire = Wire::new(&conn.stream, &mut conn.tls);
-        match admit(self.shared, conn.stream.as_fd(), &mut wire, conn.address, names) {
-            Some((client, driver)) => {
+        let names = certified_names(self.shared, socket.tls.as_ref());
+        let mut wire = Wire::new(&socket.stream, &mut socket.tls);
+        match admit(self.shared, socket.stream.as_fd(), &mut wire, socket.address, names) {
+            Some((client, connection)) => {
                 client.set_place(self.mailbox, key);
-                match &conn.login_guard {
-                    Some(login_guard) if !driver.profile().is_authenticated => {
+                match &socket.login_guard {
+                    Some(login_guard) if !connection.profile().is_authenticated => {
                         login_guard.set_is_client(true)
                     }
-                    _ => conn.login_guard = None,
+                    _ => socket.login_guard = None,
                 }
                 let clients = &self.shared.clients;
-                conn.stage =
-                    SocketStage::Client(Box::new(ConnClient::new(clients, client, driver)));
+                socket.stage =
+                    SocketStage::Client(Box::new(SocketClient::new(clients, client, connection)));
                 self.ready.push(key);
             }
             None => self.linger(key),

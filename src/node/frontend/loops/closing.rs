@@ -14,8 +14,8 @@ use super::ServingLoop;
 use crate::clients::lingering::{LingerState, Lingering};
 use crate::clients::mailbox::CloseRequest;
 use crate::clients::unauthenticated::TOO_MANY_CLIENTS;
-use crate::frontend::conn::{Awaits, Conn, SocketStage};
-use crate::frontend::connection::{leave, speaks_first};
+use crate::frontend::loop_socket::{Awaits, LoopSocket, SocketStage};
+use crate::frontend::socket_rules::{leave, speaks_first};
 
 /// The most reads from an unauthenticated connection before it is closed.
 const EVICTED_READS: usize = 16;
@@ -26,14 +26,14 @@ impl ServingLoop<'_> {
     /// There is no time to linger, because its slot is needed. But its input is read: unread bytes
     /// would turn the close into a reset, which loses the reason.
     pub(super) fn evict(&mut self, eviction: &CloseRequest) {
-        let Some(conn) = self.conns.get_mut(eviction.key) else { return };
-        if conn
+        let Some(socket) = self.sockets.get_mut(eviction.key) else { return };
+        if socket
             .login_guard
             .as_ref()
             .is_some_and(|login_guard| login_guard.number == eviction.number)
         {
             let mut lingering = Lingering::begin();
-            let mut drop_more = || lingering.read_on(&mut conn.stream) == LingerState::Readable;
+            let mut drop_more = || lingering.read_on(&mut socket.stream) == LingerState::Readable;
             let _ = (0..EVICTED_READS).all(|_| drop_more());
             self.dismiss(eviction.key, eviction.reason);
         }
@@ -41,10 +41,10 @@ impl ServingLoop<'_> {
 
     /// Closes a connection. First sends `reason`, unless the other end may be expecting TLS.
     fn dismiss(&mut self, key: usize, reason: &[u8]) {
-        let Some(conn) = self.conns.get_mut(key) else { return };
-        let is_silent = matches!(conn.stage, SocketStage::New(_)) && conn.tls.is_none();
+        let Some(socket) = self.sockets.get_mut(key) else { return };
+        let is_silent = matches!(socket.stage, SocketStage::New(_)) && socket.tls.is_none();
         if !is_silent || speaks_first(self.shared) {
-            Wire::new(&conn.stream, &mut conn.tls).end_with(reason);
+            Wire::new(&socket.stream, &mut socket.tls).end_with(reason);
         }
         self.remove(key);
     }
@@ -52,11 +52,11 @@ impl ServingLoop<'_> {
     /// Discards the input of a client that is being closed: many clients read replies only after
     /// they have sent their whole request.
     pub(super) fn drop_input(&mut self, key: usize) {
-        let Some(conn) = self.conns.get_mut(key) else { return };
-        let SocketStage::Client(client) = &mut conn.stage else { return };
-        let lingers = client.lingering.read_on(&mut conn.stream);
-        conn.is_readable = lingers == LingerState::Readable;
-        if conn.is_readable {
+        let Some(socket) = self.sockets.get_mut(key) else { return };
+        let SocketStage::Client(client) = &mut socket.stage else { return };
+        let lingers = client.lingering.read_on(&mut socket.stream);
+        socket.is_readable = lingers == LingerState::Readable;
+        if socket.is_readable {
             self.ready.push(key);
         }
     }
@@ -73,16 +73,16 @@ impl ServingLoop<'_> {
     /// Closes the clients of this loop that were chosen to free memory.
     pub(super) fn close_evicted(&mut self, evicted: Vec<(usize, u64)>) {
         for (key, id) in evicted {
-            let Some(conn) = self.conns.get_mut(key) else { continue };
-            conn.unpark_if(id, &self.shared.clients);
-            let SocketStage::Client(client) = &mut conn.stage else { continue };
+            let Some(socket) = self.sockets.get_mut(key) else { continue };
+            socket.unpark_if(id, &self.shared.clients);
+            let SocketStage::Client(client) = &mut socket.stage else { continue };
             // If the client has left, its key may belong to another client.
             if client.client.id != id {
                 continue;
             }
             if client.requests > 0 && matches!(client.awaits, Awaits::Answer | Awaits::Runs) {
                 // The client is closed only in `complete`, but its memory counts as free already.
-                client.driver.drop_input();
+                client.connection.drop_input();
             } else {
                 self.remove(key);
             }
@@ -91,8 +91,10 @@ impl ServingLoop<'_> {
 
     /// Closes a connection whose deadline has passed.
     pub(super) fn time_out(&mut self, key: usize) {
-        match self.conns.get(key) {
-            Some(Conn { stage: SocketStage::New(_), .. }) => self.dismiss(key, TOO_MANY_CLIENTS),
+        match self.sockets.get(key) {
+            Some(LoopSocket { stage: SocketStage::New(_), .. }) => {
+                self.dismiss(key, TOO_MANY_CLIENTS)
+            }
             _ => self.remove(key),
         }
     }
@@ -100,11 +102,12 @@ impl ServingLoop<'_> {
     /// Begins a lingering close, so that the client can read its last replies. An unauthenticated
     /// connection stays registered, because its slot may be needed meanwhile.
     pub(super) fn linger(&mut self, key: usize) {
-        let Some(conn) = self.conns.get_mut(key) else { return };
-        let mut before = mem::replace(&mut conn.stage, SocketStage::Lingering(Lingering::begin()));
-        conn.login_guard.iter().for_each(|login_guard| login_guard.set_is_client(false));
-        Wire::new(&conn.stream, &mut conn.tls).end();
-        let has_shut_down = conn.stream.shutdown(Shutdown::Write).is_ok();
+        let Some(socket) = self.sockets.get_mut(key) else { return };
+        let mut before =
+            mem::replace(&mut socket.stage, SocketStage::Lingering(Lingering::begin()));
+        socket.login_guard.iter().for_each(|login_guard| login_guard.set_is_client(false));
+        Wire::new(&socket.stream, &mut socket.tls).end();
+        let has_shut_down = socket.stream.shutdown(Shutdown::Write).is_ok();
         self.leave(key, &mut before);
         if !has_shut_down {
             return self.remove(key);
@@ -120,24 +123,24 @@ impl ServingLoop<'_> {
                 self.shared.coalescer.lock().forget(self.client(key));
             }
             client.publish(self.turn.instant);
-            leave(self.shared, &client.client, &mut client.driver);
+            leave(self.shared, &client.client, &mut client.connection);
         }
     }
 
     pub(super) fn remove(&mut self, key: usize) {
-        if let Some(mut conn) = self.conns.try_remove(key) {
-            conn.unpark(&self.shared.clients);
-            Wire::new(&conn.stream, &mut conn.tls).end();
-            self.leave(key, &mut conn.stage);
+        if let Some(mut socket) = self.sockets.try_remove(key) {
+            socket.unpark(&self.shared.clients);
+            Wire::new(&socket.stream, &mut socket.tls).end();
+            self.leave(key, &mut socket.stage);
         }
     }
 
     /// Removes all clients, because the node has stopped.
     pub(super) fn end(&mut self) {
-        for (key, mut conn) in mem::take(&mut self.conns) {
-            conn.unpark(&self.shared.clients);
-            Wire::new(&conn.stream, &mut conn.tls).end();
-            self.leave(key, &mut conn.stage);
+        for (key, mut socket) in mem::take(&mut self.sockets) {
+            socket.unpark(&self.shared.clients);
+            Wire::new(&socket.stream, &mut socket.tls).end();
+            self.leave(key, &mut socket.stage);
         }
     }
 }

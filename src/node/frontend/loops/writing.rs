@@ -3,7 +3,7 @@
 //!
 //! While a client does not read its replies, the loop normally reads no more of its requests. But
 //! some clients send a whole pipeline before they read, and both sides would wait for ever. So if
-//! the client has taken nothing for [`STUCK_AFTER`](crate::frontend::connection::STUCK_AFTER)
+//! the client has taken nothing for [`STUCK_AFTER`](crate::frontend::socket_rules::STUCK_AFTER)
 //! and has sent more, the loop continues and keeps the replies, up to a share of the memory for
 //! clients ([`unread_max`](crate::clients::memory::ClientMemory::unread_max)).
 
@@ -14,7 +14,7 @@ use nodesync_client::tls::Wire;
 
 use super::{AfterWrite, ServingLoop};
 use crate::clients::lingering::Lingering;
-use crate::frontend::conn::{Awaits, Flushed, SocketStage, Unread};
+use crate::frontend::loop_socket::{Awaits, Flushed, SocketStage, Unread};
 
 /// Once a client has got more than this in one turn, the other clients go first.
 const TURN_BYTES_MAX: usize = 512 << 10;
@@ -50,7 +50,7 @@ impl ServingLoop<'_> {
     pub(super) fn write_and_resume(&mut self, key: usize, mut then: AfterWrite) {
         let mut output = TurnOutput::default();
         while self.write(key, then, &mut output)
-            && let Some(next) = self.run_driver(key)
+            && let Some(next) = self.run_connection(key)
         {
             then = next;
         }
@@ -58,8 +58,8 @@ impl ServingLoop<'_> {
 
     /// Writes a client's output. True if the connection can continue at once.
     fn write(&mut self, key: usize, then: AfterWrite, output: &mut TurnOutput) -> bool {
-        let Some(conn) = self.conns.get_mut(key) else { return false };
-        let SocketStage::Client(client) = &mut conn.stage else { return false };
+        let Some(socket) = self.sockets.get_mut(key) else { return false };
+        let SocketStage::Client(client) = &mut socket.stage else { return false };
         let is_closing = then == AfterWrite::Close;
         if !is_closing {
             client.take_pushes();
@@ -68,20 +68,20 @@ impl ServingLoop<'_> {
         let awaits_runs = then == AfterWrite::AwaitRuns;
         // Push messages that the connection refuses even with an empty output must wait for a
         // reply.
-        let may_push = !awaits_runs || !client.driver.output().is_empty();
+        let may_push = !awaits_runs || !client.connection.output().is_empty();
         client.has_early_replies |= awaits_runs && may_push;
-        output.count_flush(client.driver.output().len());
-        let mut flushed = client.flush(&mut Wire::new(&conn.stream, &mut conn.tls));
+        output.count_flush(client.connection.output().len());
+        let mut flushed = client.flush(&mut Wire::new(&socket.stream, &mut socket.tls));
         // A client may send its requests and leave. An early reply then resets the connection,
         // which must not drop the later requests.
         let goes_on = awaits_runs || then == AfterWrite::Read && client.has_early_replies;
         if flushed.is_err() && goes_on && !client.client.is_evicted() {
-            client.driver.output().take();
-            (flushed, conn.is_readable) = (Ok(Flushed::All), true);
+            client.connection.output().take();
+            (flushed, socket.is_readable) = (Ok(Flushed::All), true);
         }
         match flushed {
             Err(error) => {
-                log::debug!(target: "NodeSync", "Client {}: {error}", conn.address);
+                log::debug!(target: "NodeSync", "Client {}: {error}", socket.address);
                 self.remove(key);
             }
             Ok(Flushed::Blocked) if !is_closing && client.buffers_unread(unread_max) => {
@@ -90,10 +90,10 @@ impl ServingLoop<'_> {
             Ok(Flushed::Blocked) => {
                 client.awaits = Awaits::Writable { since: Instant::now(), is_closing };
                 client.lingering = Lingering::begin();
-                if conn.is_readable && is_closing {
+                if socket.is_readable && is_closing {
                     self.ready.push(key);
                 }
-                let is_over = client.charge.pause(&mut client.driver, true);
+                let is_over = client.charge.pause(&mut client.connection, true);
                 self.watched.watch(key);
                 self.evict_excess(is_over);
             }
@@ -105,8 +105,8 @@ impl ServingLoop<'_> {
                 client.rest();
                 // Bytes may have come while the client waited for its reply. The system does not
                 // report them again.
-                let is_over = client.charge.rest(&mut client.driver);
-                if conn.is_readable {
+                let is_over = client.charge.rest(&mut client.connection);
+                if socket.is_readable {
                     self.ready.push(key);
                 }
                 self.evict_excess(is_over);
@@ -124,10 +124,10 @@ impl ServingLoop<'_> {
     /// Keeps the output of a client that sends and does not read. True if the connection can
     /// continue at once.
     fn keep_unread(&mut self, key: usize, then: AfterWrite, output: &TurnOutput) -> bool {
-        let Some(conn) = self.conns.get_mut(key) else { return false };
-        let SocketStage::Client(client) = &mut conn.stage else { return false };
-        let is_over = client.charge.pause(&mut client.driver, true);
-        let ends = client.driver.buffer_unread(self.shared.clients.memory.unread_max());
+        let Some(socket) = self.sockets.get_mut(key) else { return false };
+        let SocketStage::Client(client) = &mut socket.stage else { return false };
+        let is_over = client.charge.pause(&mut client.connection, true);
+        let ends = client.connection.buffer_unread(self.shared.clients.memory.unread_max());
         if then == AfterWrite::AwaitRuns {
             client.awaits = Awaits::Runs;
         } else if then == AfterWrite::Read && !ends {
@@ -138,7 +138,7 @@ impl ServingLoop<'_> {
         } else {
             return true;
         }
-        if conn.is_readable || matches!(client.awaits, Awaits::Turn) {
+        if socket.is_readable || matches!(client.awaits, Awaits::Turn) {
             self.ready.push(key);
         }
         self.evict_excess(is_over);
@@ -147,12 +147,12 @@ impl ServingLoop<'_> {
 
     /// Writes the rest of a client's replies, because the socket is writable again.
     pub(super) fn write_on(&mut self, key: usize, is_closing: bool) {
-        let Some(conn) = self.conns.get_mut(key) else { return };
-        let SocketStage::Client(client) = &mut conn.stage else { return };
-        match client.flush(&mut Wire::new(&conn.stream, &mut conn.tls)) {
+        let Some(socket) = self.sockets.get_mut(key) else { return };
+        let SocketStage::Client(client) = &mut socket.stage else { return };
+        match client.flush(&mut Wire::new(&socket.stream, &mut socket.tls)) {
             // The socket was full after all. The same event may have reported bytes to read.
             Ok(Flushed::Blocked) if client.unread != Unread::Block => {
-                if conn.is_readable {
+                if socket.is_readable {
                     self.ready.push(key);
                 }
             }

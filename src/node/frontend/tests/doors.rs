@@ -62,7 +62,7 @@ fn a_client_of_tls_that_shows_no_password_gets_no_clear_text() {
         let (mut shaken, mut speaking) = (shaken(shared, &config), shaken(shared, &config));
         speaking.write_all(&request(&["PING"])).unwrap();
         assert!(speaking.read(&mut [0; 100]).unwrap() > 0, "a refusal");
-        eventually("all are strangers", || shared.connections.awaiting_login() == 4);
+        eventually("all are unauthenticated", || shared.connections.awaiting_login() == 4);
         shared.connections.close_overdue_logins(Instant::now() + LOGIN_TIMEOUT);
         assert_eq!(rest(&mut silent), b"");
         assert!(rest(&mut begun).first().is_none_or(|first| *first == ALERT));

@@ -1,11 +1,11 @@
 //! The command table's rows for Lua scripts (EVAL, SCRIPT) and functions (FCALL, FUNCTION).
 
+use Handler::{Catalog, Connection, Script};
 use nodesync_commands::table::{KeySpec, counted, spec};
 
 use super::{ABOUT, NO_KEY};
 use crate::command::spec::{CommandSpec, Handler};
 use crate::command::{catalog as cat, functions as fun, scripting as scr};
-use Handler::{Catalog, Script, Session};
 
 const HELP: &str = "Returns helpful text about the different subcommands.";
 const LOAD: &str = "write denyoom noscript";
@@ -42,7 +42,7 @@ pub static FUNCTION: &[CommandSpec] = &[
     spec("function|flush", -2, "write noscript", NO_KEY, Script(fun::flush), "scripting",
         "Deletes all libraries.").syntax("[ASYNC|SYNC]"),
     spec("function|help", 2, ABOUT, NO_KEY, Catalog(cat::help), "scripting", HELP),
-    spec("function|kill", 2, "noscript allow_busy", NO_KEY, Session(fun::kill), "scripting",
+    spec("function|kill", 2, "noscript allow_busy", NO_KEY, Connection(fun::kill), "scripting",
         "Ends the function that runs at this node, without any effect."),
     spec("function|list", -2, "noscript", NO_KEY, Script(fun::list), "scripting",
         "Returns the libraries and their functions.")
@@ -52,7 +52,7 @@ pub static FUNCTION: &[CommandSpec] = &[
     spec("function|restore", -3, LOAD, NO_KEY, Script(fun::restore), "scripting",
         "Loads the libraries in a payload of FUNCTION DUMP.")
         .syntax("serialized-value [FLUSH|APPEND|REPLACE]"),
-    spec("function|stats", 2, "noscript allow_busy", NO_KEY, Session(fun::stats), "scripting",
+    spec("function|stats", 2, "noscript allow_busy", NO_KEY, Connection(fun::stats), "scripting",
         "Returns the function that runs at this node, and the number of functions."),
 ];
 
@@ -63,7 +63,7 @@ pub static SCRIPTS: &[CommandSpec] = &[
     spec("script|flush", -2, "noscript", NO_KEY, Script(scr::flush), "scripting",
         "Makes all nodes forget all scripts.").syntax("[ASYNC|SYNC]"),
     spec("script|help", 2, ABOUT, NO_KEY, Catalog(cat::help), "scripting", HELP),
-    spec("script|kill", 2, "noscript allow_busy", NO_KEY, Session(scr::kill), "scripting",
+    spec("script|kill", 2, "noscript allow_busy", NO_KEY, Connection(scr::kill), "scripting",
         "Ends the script that runs at this node, without any effect."),
     spec("script|load", 3, "noscript stale", NO_KEY, Script(scr::load), "scripting",
         "Makes a script known to all nodes, and returns its SHA-1.").syntax("script"),

@@ -17,7 +17,7 @@ use nodesync_service::Connection;
 
 use super::view::{ClientView, TurnTime};
 use crate::clients::lingering::close_gently;
-use crate::clients::mailbox::NewConnection;
+use crate::clients::mailbox::NewSocket;
 use crate::clients::registry::{ConnectedClient, UNIX_PEER};
 use crate::clients::unauthenticated::ConnectionHandle;
 use crate::config::Http;
@@ -60,13 +60,13 @@ impl<F: FnOnce(&Shared, TcpStream, Option<Tls>, SocketAddr) + Send + 'static> Se
 /// There is no thread for the connection.
 pub fn by_the_pool(
     shared: &Arc<Shared>,
-    connection: NewConnection,
+    new_socket: NewSocket,
     serve: impl Serve,
 ) -> io::Result<()> {
     let for_the_task = Arc::clone(shared);
     let task = move || {
         let watch = PanicWatch(&for_the_task);
-        let NewConnection { stream, tls, address, counted } = connection;
+        let NewSocket { stream, tls, address, counted } = new_socket;
         serve(watch.0, stream, tls, address);
         drop(counted);
     };
@@ -79,14 +79,14 @@ pub fn by_the_pool(
 /// There is no thread for the connection.
 pub fn by_a_web_thread(
     shared: &Arc<Shared>,
-    connection: NewConnection,
+    new_socket: NewSocket,
     serve: impl Serve,
 ) -> io::Result<()> {
     // The other half of a small pool remains for peers.
     let max = WEB_THREADS_MAX.min(shared.connections.limits().threads / 2);
     let too_many = || io::Error::other(format!("{max} connections speak HTTP already"));
     let counted = shared.clients.web_thread(max).ok_or_else(too_many)?;
-    by_the_pool(shared, connection, move |shared: &Shared, stream, tls, address| {
+    by_the_pool(shared, new_socket, move |shared: &Shared, stream, tls, address| {
         serve(shared, stream, tls, address);
         drop(counted);
     })
@@ -277,9 +277,9 @@ fn is_http(bytes: &[u8]) -> bool {
 }
 
 /// Removes a client that has left from the registry, and ends its subscriptions.
-pub fn leave(shared: &Shared, client: &Arc<ConnectedClient>, driver: &mut Connection) {
-    driver.leave(&ClientView { shared, client, turn: TurnTime::begin(shared) });
-    let listening = driver.unsubscribe_all_change();
+pub fn leave(shared: &Shared, client: &Arc<ConnectedClient>, connection: &mut Connection) {
+    connection.leave(&ClientView { shared, client, turn: TurnTime::begin(shared) });
+    let listening = connection.unsubscribe_all_change();
     shared.pubsub.listen(client, &listening, &shared.clients.memory);
     if listening.ends_tracking {
         shared.core.caches.track(client, None, None);

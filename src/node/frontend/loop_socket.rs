@@ -18,14 +18,14 @@ use nodesync_base::platform::sockets;
 use nodesync_client::tls::{Tls, Wire};
 use nodesync_service::{Connection, ParkedConnection};
 
-use super::connection::{
+use super::socket_rules::{
     Caller, STUCK_AFTER, UNREAD_TIMEOUT, WRITE_TIMEOUT, by_a_web_thread, by_the_pool, serve_peer,
     serve_web,
 };
 use crate::clients::counted::CountGuard;
 use crate::clients::eviction::ClientReservation;
 use crate::clients::lingering::{LingerState, Lingering};
-use crate::clients::mailbox::NewConnection;
+use crate::clients::mailbox::NewSocket;
 use crate::clients::memory::{ClientMemory, SharedReservation};
 use crate::clients::registry::{Clients, ConnectedClient};
 use crate::clients::unauthenticated::UnauthenticatedGuard;
@@ -40,10 +40,10 @@ const WAITING_BYTES: usize = 16 << 10;
 
 /// The memory of a parked client, without the heap memory of its protocol state.
 const PARKED_BYTES: usize =
-    size_of::<Conn>() + size_of::<ParkedClient>() + size_of::<ConnectedClient>();
+    size_of::<LoopSocket>() + size_of::<ParkedClient>() + size_of::<ConnectedClient>();
 
 /// A socket of an event loop.
-pub struct Conn {
+pub struct LoopSocket {
     pub stream: TcpStream,
     pub tls: Option<Tls>,
     pub address: SocketAddr,
@@ -63,17 +63,17 @@ pub enum SocketStage {
     /// The first byte, which tells a peer from a client, has not come yet. If there is a deadline,
     /// the byte must come by then.
     New(Option<Instant>),
-    Client(Box<ConnClient>),
-    /// The client is blocked on keys. Call [`Conn::unpark`] before acting on the client.
+    Client(Box<SocketClient>),
+    /// The client is blocked on keys. Call [`LoopSocket::unpark`] before acting on the client.
     Parked(Box<ParkedClient>),
     /// The connection is closing.
     Lingering(Lingering),
 }
 
 /// A client that an event loop serves.
-pub struct ConnClient {
+pub struct SocketClient {
     pub client: Arc<ConnectedClient>,
-    pub driver: Connection,
+    pub connection: Connection,
     pub charge: ClientReservation,
     pub awaits: Awaits,
     /// How the loop treats replies that the client does not read.
@@ -91,10 +91,11 @@ pub struct ConnClient {
     pub has_early_replies: bool,
 }
 
-/// A client that [awaits an element](Awaits::Element), in a fraction of a [`ConnClient`]'s memory.
+/// A client that [awaits an element](Awaits::Element), in a fraction of a [`SocketClient`]'s
+/// memory.
 pub struct ParkedClient {
     client: Arc<ConnectedClient>,
-    driver: ParkedConnection,
+    connection: ParkedConnection,
     pub until: Option<Instant>,
     held: SharedReservation,
 }
@@ -148,7 +149,7 @@ pub enum Flushed {
     Blocked,
 }
 
-impl Conn {
+impl LoopSocket {
     /// A new connection, which has not sent a byte. If `until` is set, the first byte must come by
     /// then.
     pub fn new(
@@ -157,10 +158,19 @@ impl Conn {
         address: SocketAddr,
         counted: CountGuard,
         until: Option<Instant>,
-    ) -> Conn {
+    ) -> LoopSocket {
         let (is_readable, has_hung_up) = (false, false);
         let stage = SocketStage::New(until);
-        Conn { stream, tls, address, counted, is_readable, has_hung_up, stage, login_guard: None }
+        LoopSocket {
+            stream,
+            tls,
+            address,
+            counted,
+            is_readable,
+            has_hung_up,
+            stage,
+            login_guard: None,
+        }
     }
 
     /// Records a readiness event of the socket. True if the stream has ended, in one direction or
@@ -177,7 +187,7 @@ impl Conn {
     /// This asks the socket directly: a busy loop may get the popped element before the hang-up
     /// event, and a reply to a closed socket would lose that element.
     pub fn has_left_while_blocked(&self) -> bool {
-        matches!(&self.stage, SocketStage::Client(client) if client.driver.is_blocked_on_keys())
+        matches!(&self.stage, SocketStage::Client(client) if client.connection.is_blocked_on_keys())
             && sockets::has_hung_up(&self.stream)
     }
 
@@ -185,13 +195,13 @@ impl Conn {
     pub fn park(&mut self, memory: &Arc<ClientMemory>) {
         let SocketStage::Client(client) = &mut self.stage else { return };
         let (Awaits::Element(until), 0) = (&client.awaits, client.requests) else { return };
-        let Some(driver) = client.driver.park() else { return };
+        let Some(connection) = client.connection.park() else { return };
         // A parked client consists of a dozen short blocks, and the allocator rounds each of them
         // up.
-        let bytes = (PARKED_BYTES + driver.own_bytes()) * 9 / 8;
+        let bytes = (PARKED_BYTES + connection.own_bytes()) * 9 / 8;
         let (client, until) = (Arc::clone(&client.client), *until);
         let parked =
-            ParkedClient { client: Arc::clone(&client), driver, until, held: memory.hold(0) };
+            ParkedClient { client: Arc::clone(&client), connection, until, held: memory.hold(0) };
         // Free the client's former memory reservation first, and only then make the new one.
         self.stage = SocketStage::New(None);
         parked.held.resize(bytes);
@@ -244,7 +254,7 @@ impl Conn {
         let Awaits::Writable { since, is_closing: false } = client.awaits else {
             return false;
         };
-        let (timeout, unread) = match client.driver.output().len() < bytes_max {
+        let (timeout, unread) = match client.connection.output().len() < bytes_max {
             true => (STUCK_AFTER, Unread::Keep),
             false => (UNREAD_TIMEOUT, Unread::End),
         };
@@ -277,35 +287,39 @@ impl Conn {
         registry: &Registry,
         caller: Caller,
     ) -> io::Result<()> {
-        let Conn { mut stream, tls, address, counted, .. } = self;
+        let LoopSocket { mut stream, tls, address, counted, .. } = self;
         registry.deregister(&mut stream)?;
         let stream = std::net::TcpStream::from(stream);
         stream.set_nonblocking(false)?;
-        let connection = NewConnection { stream, tls, address, counted };
+        let new_socket = NewSocket { stream, tls, address, counted };
         match caller {
-            Caller::Peer => by_the_pool(shared, connection, serve_peer),
-            Caller::Web | Caller::Client => by_a_web_thread(shared, connection, serve_web),
+            Caller::Peer => by_the_pool(shared, new_socket, serve_peer),
+            Caller::Web | Caller::Client => by_a_web_thread(shared, new_socket, serve_web),
         }
     }
 }
 
 impl ParkedClient {
     #[cold]
-    fn unpark(self, clients: &Clients) -> Box<ConnClient> {
-        let client = ConnClient::new(clients, self.client, self.driver.unpark());
-        Box::new(ConnClient { awaits: Awaits::Element(self.until), ..client })
+    fn unpark(self, clients: &Clients) -> Box<SocketClient> {
+        let client = SocketClient::new(clients, self.client, self.connection.unpark());
+        Box::new(SocketClient { awaits: Awaits::Element(self.until), ..client })
     }
 }
 
-impl ConnClient {
+impl SocketClient {
     /// A client that has just been admitted.
-    pub fn new(clients: &Clients, client: Arc<ConnectedClient>, driver: Connection) -> ConnClient {
+    pub fn new(
+        clients: &Clients,
+        client: Arc<ConnectedClient>,
+        connection: Connection,
+    ) -> SocketClient {
         let charge = ClientReservation::new(clients, &client);
         let lingering = Lingering::begin();
         let (awaits, unread) = (Awaits::Bytes, Unread::Block);
-        ConnClient {
+        SocketClient {
             client,
-            driver,
+            connection,
             charge,
             awaits,
             unread,
@@ -322,7 +336,7 @@ impl ConnClient {
     pub fn buffers_unread(&mut self, bytes_max: usize) -> bool {
         match self.unread {
             Unread::Block => false,
-            Unread::Keep => self.driver.output().len() < bytes_max,
+            Unread::Keep => self.connection.output().len() < bytes_max,
             Unread::End => true,
         }
     }
@@ -331,12 +345,12 @@ impl ConnClient {
     /// pressure.
     pub fn read_len_max(&mut self) -> Option<usize> {
         let may_read = match self.awaits {
-            Awaits::Bytes => return self.charge.read_len_max(&mut self.driver),
+            Awaits::Bytes => return self.charge.read_len_max(&mut self.connection),
             Awaits::BytesUntil(_) | Awaits::BytesOrWritable { .. } => true,
             Awaits::Runs => {
                 !self.has_input_ended
-                    && self.driver.wants_input()
-                    && self.charge.may_overlap_more(&self.driver)
+                    && self.connection.wants_input()
+                    && self.charge.may_overlap_more(&self.connection)
             }
             Awaits::Turn | Awaits::Phase | Awaits::Answer | Awaits::Event(_) => false,
             Awaits::Delay(_) | Awaits::Element(_) | Awaits::Writable { .. } => false,
@@ -346,14 +360,16 @@ impl ConnClient {
 
     /// Adds push messages to the output, after the replies, as far as they fit.
     pub fn take_pushes(&mut self) {
-        let driver = &mut self.driver;
-        self.client.pushes.take(|push| driver.output().len() < PUSHED_BYTES && driver.push(push));
+        let connection = &mut self.connection;
+        self.client
+            .pushes
+            .take(|push| connection.output().len() < PUSHED_BYTES && connection.push(push));
     }
 
     /// True if push messages must be written before the client waits. While a reader thread works
     /// for the client, the messages may have to follow the reply.
     pub fn must_push(&self) -> bool {
-        self.client.pushes.are_waiting() && !self.driver.awaits_reader()
+        self.client.pushes.are_waiting() && !self.connection.awaits_reader()
     }
 
     /// Marks the client as idle: it has all replies, and may send its next request.
@@ -365,7 +381,7 @@ impl ConnClient {
 
     /// Records the client's profile for CLIENT LIST.
     pub fn publish(&self, at: Instant) {
-        self.client.publish(at, self.driver.profile());
+        self.client.publish(at, self.connection.profile());
     }
 
     /// Writes as much of the output as the socket takes.
@@ -373,7 +389,7 @@ impl ConnClient {
     /// # Errors
     /// An error of the socket. The connection must then be closed.
     pub fn flush(&mut self, wire: &mut Wire<'_, TcpStream>) -> io::Result<Flushed> {
-        let output = self.driver.output();
+        let output = self.connection.output();
         loop {
             let is_last = output.is_empty();
             let written = if is_last { wire.flush().map(|()| 0) } else { output.write_to(wire) };
@@ -382,7 +398,7 @@ impl ConnClient {
                     self.client.traffic.add_output(len);
                     self.unread = Unread::Block;
                     if is_last {
-                        self.charge.note_written(&mut self.driver);
+                        self.charge.note_written(&mut self.connection);
                         return Ok(Flushed::All);
                     }
                 }

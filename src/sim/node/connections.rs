@@ -262,24 +262,24 @@ fn on_loop<T>(work: impl FnOnce() -> T) -> T {
 }
 
 /// Lets a session go on until it has to wait, and returns its output.
-pub fn converse(driver: &mut Connection, view: &RecordingView<'_>) -> Vec<u8> {
+pub fn converse(connection: &mut Connection, view: &RecordingView<'_>) -> Vec<u8> {
     let mut output = Vec::new();
-    while let Next::Flush | Next::Yield = driver.next(view) {
-        output.append(&mut driver.output().take());
+    while let Next::Flush | Next::Yield = connection.next(view) {
+        output.append(&mut connection.output().take());
     }
-    output.append(&mut driver.output().take());
+    output.append(&mut connection.output().take());
     output
 }
 
 /// Lets the session of a replica go on until it has to wait, and returns its output; `None` if it
 /// closes. It gets its ReadIndex at once: the checks hold for a copy of any age.
-pub fn feed_replica(driver: &mut Connection, view: &RecordingView<'_>) -> Option<Vec<u8>> {
+pub fn feed_replica(connection: &mut Connection, view: &RecordingView<'_>) -> Option<Vec<u8>> {
     let mut output = Vec::new();
     loop {
-        let next = driver.next(view);
-        output.append(&mut driver.output().take());
+        let next = connection.next(view);
+        output.append(&mut connection.output().take());
         match next {
-            Next::Ask(_) => driver.complete(view, ClientAnswer::MayRead),
+            Next::Ask(_) => connection.complete(view, ClientAnswer::MayRead),
             Next::Flush | Next::Yield => {}
             Next::Close => return None,
             _ => return Some(output),
@@ -319,17 +319,17 @@ pub fn accept(
     let store = process.writer.store();
     Arc::make_mut(&mut info).access =
         AccessControl::new(store.users().clone(), store.metadata().shared_catalog());
-    if plan.sessions_share_pool {
+    if plan.connections_share_pool {
         Arc::make_mut(&mut info).limits.working_memory = Arc::clone(store.working_memory());
     }
     let info = with_notifications(info, plan.notifying_node == Some(node));
-    let driver = Connection::new(number as u64, info, timeout);
+    let connection = Connection::new(number as u64, info, timeout);
     Some(SimConnection {
         client,
         node,
         life,
         client_loop: machine.loop_for(number, plan),
-        driver: Some(Box::new(driver)),
+        connection: Some(Box::new(connection)),
         waits_for: WaitsFor::Bytes,
         inbox: Vec::new(),
         latest: [now; 2],
@@ -343,17 +343,17 @@ impl Node<'_> {
     pub(super) fn serve(&mut self, number: usize) -> Option<(Request, Requester)> {
         loop {
             let clocks = self.machine.clocks(self.scheduler.now());
-            let SimConnection { waits_for, driver, client_loop, .. } =
+            let SimConnection { waits_for, connection, client_loop, .. } =
                 &mut self.connections[number];
-            let driver = driver.as_mut().filter(|_| *waits_for == WaitsFor::Bytes)?;
+            let connection = connection.as_mut().filter(|_| *waits_for == WaitsFor::Bytes)?;
             let process = self.machine.process.as_ref()?;
             let store = process.writer.store();
             let view = RecordingView::new(clocks, process, &store).of_connection(number);
             let client = LoopClient { io_loop: *client_loop, key: number };
             let coalescer = || &process.loops.coalescer;
-            let next = on_loop(|| driver.next_overlapping(&view, &coalescer, client));
-            let requester = driver.requester(client);
-            let in_flight = driver.in_flight();
+            let next = on_loop(|| connection.next_overlapping(&view, &coalescer, client));
+            let requester = connection.requester(client);
+            let in_flight = connection.in_flight();
             let RecordingView { incremented, local_reads, reads, .. } = view;
             self.threads().submit_reads(number, reads);
             self.threads().wake_scripts();
@@ -448,15 +448,15 @@ impl Node<'_> {
             self.check_read(number, &key, &before);
         }
         let clocks = self.machine.clocks(self.scheduler.now());
-        let SimConnection { waits_for, driver, .. } = &mut self.connections[number];
-        let (Some(process), Some(driver)) = (&self.machine.process, driver) else { return };
+        let SimConnection { waits_for, connection, .. } = &mut self.connections[number];
+        let (Some(process), Some(connection)) = (&self.machine.process, connection) else { return };
         let store = process.writer.store();
         let is_stamped = matches!(answer, ClientAnswer::Stamped { .. });
         let view = RecordingView::new(clocks, process, &store).of_connection(number);
-        on_loop(|| driver.complete_tagged(&view, tag, answer));
+        on_loop(|| connection.complete_tagged(&view, tag, answer));
         let reads = view.reads;
         // Acknowledged writes without a reply: other parts of them are still to be stamped.
-        if is_stamped && driver.output().is_empty() {
+        if is_stamped && connection.output().is_empty() {
             self.coverage.stamped_in_parts += 1;
         }
         if *waits_for == WaitsFor::Answer {
@@ -467,15 +467,15 @@ impl Node<'_> {
 
     /// Either end has closed a connection.
     pub fn close_connection(&mut self, number: usize) {
-        let SimConnection { node: owner, life, ref mut driver, .. } = self.connections[number];
+        let SimConnection { node: owner, life, ref mut connection, .. } = self.connections[number];
         assert_eq!(owner, self.position, "a node closes only its own connections");
-        let driver = driver.take();
+        let connection = connection.take();
         let clocks = self.machine.clocks(self.scheduler.now());
-        if let (Some(mut driver), Some(process)) = (driver, &self.machine.process)
+        if let (Some(mut connection), Some(process)) = (connection, &self.machine.process)
             && process.life == life
         {
             if self.mutant != Some(Mutant::PlaceKept) {
-                driver.leave(&RecordingView::new(clocks, process, &process.writer.store()));
+                connection.leave(&RecordingView::new(clocks, process, &process.writer.store()));
             }
             self.threads().wake_pops();
         }
@@ -514,23 +514,25 @@ impl Threads<'_> {
 
     /// Gives the session the bytes that have come. False if it takes none.
     fn feed(&mut self, number: usize) -> bool {
-        let SimConnection { driver, inbox, .. } = &mut self.connections[number];
-        let Some(driver) = driver.as_mut().filter(|_| !inbox.is_empty()) else { return false };
-        if driver.in_flight() != InFlight::Nothing && !driver.wants_input() {
+        let SimConnection { connection, inbox, .. } = &mut self.connections[number];
+        let Some(connection) = connection.as_mut().filter(|_| !inbox.is_empty()) else {
+            return false;
+        };
+        if connection.in_flight() != InFlight::Nothing && !connection.wants_input() {
             return false;
         }
-        let space = driver.space();
+        let space = connection.space();
         let len = space.len().min(inbox.len());
         space[..len].copy_from_slice(&inbox[..len]);
         inbox.drain(..len);
-        driver.filled(len);
+        connection.filled(len);
         true
     }
 
     /// Sends the replies. True if the connection has to wait until the client takes them.
     fn flush(&mut self, number: usize) -> bool {
-        let Some(driver) = &mut self.connections[number].driver else { return false };
-        let bytes = driver.output().take();
+        let Some(connection) = &mut self.connections[number].connection else { return false };
+        let bytes = connection.output().take();
         if bytes.is_empty() {
             return false;
         }
