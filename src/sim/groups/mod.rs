@@ -102,8 +102,7 @@ pub fn attempt(seed: u64, options: &Options, trace: &Trace) -> Result<Report, Bo
     });
     let worlds = stage.worlds();
     let lines = Trace::merged_lines(worlds.iter().map(|world| world.journal().trace().clone()));
-    let failure = worlds.iter().find_map(|world| world.journal().failure().cloned());
-    let Some((invariant, how)) = panicked.or(failure) else {
+    let Some((invariant, how)) = panicked.or(worlds.failure().cloned()) else {
         return Ok(Report { lines, ..report });
     };
     let mut struck: Vec<_> =

@@ -13,6 +13,7 @@ use nodesync_base::rng::Rng;
 use nodesync_store::Snapshot;
 
 use super::plan::ClusterPlan;
+use crate::journal::Broken;
 use crate::options::Options;
 use crate::pipelines::Pipelines;
 use crate::plan::{Plan, for_scenario};
@@ -183,7 +184,13 @@ impl Worlds {
 
     /// True once an invariant is broken.
     pub fn has_failed(&self) -> bool {
-        self.all.iter().any(World::has_failed)
+        self.failure().is_some()
+    }
+
+    /// A broken invariant of any world. Replaced worlds count too, or a restore would hide their
+    /// failures. They come first, because a later failure may be a consequence of theirs.
+    pub fn failure(&self) -> Option<&Broken> {
+        self.former.iter().chain(&self.all).find_map(|world| world.journal().failure())
     }
 
     /// A number that orders the calls and returns of all clients. No two are equal.
@@ -210,5 +217,27 @@ impl Deref for Worlds {
 impl DerefMut for Worlds {
     fn deref_mut(&mut self) -> &mut [World] {
         &mut self.all
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use nodesync_store::Writer;
+
+    use super::*;
+
+    #[test]
+    fn a_restore_keeps_the_failure_of_the_replaced_world() {
+        let options = Options { groups: 2, ..Options::default() };
+        let (mut rng, trace) = (Rng::new(1), Trace::new(0, false));
+        let plan = ClusterPlan::draw(&mut rng);
+        let mut worlds = Worlds::new(1, rng, plan, &options, &trace);
+        worlds.fail("cause", String::new());
+
+        let plan = worlds[0].plan().clone();
+        worlds.restore(0, plan, trace, Writer::new().snapshot());
+        assert!(worlds.has_failed());
+        worlds.fail("effect", String::new());
+        assert_eq!(worlds.failure().unwrap().0, "cause");
     }
 }

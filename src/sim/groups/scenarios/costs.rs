@@ -94,7 +94,7 @@ fn exchange(stage: &mut ClusterStage, commands: &str) -> (Meter, Vec<Seen>) {
             return (meter, replies.into_iter().flatten().collect());
         }
         assert!(stage.cluster.take_step(limit), "no replies to {commands}");
-        assert_eq!(stage.worlds().iter().find_map(|world| world.journal().failure()), None);
+        assert_eq!(stage.worlds().failure(), None);
     }
 }
 
@@ -267,6 +267,6 @@ fn a_transaction_whose_result_is_lost_is_unknown_and_done_once() {
     stage.cut_one_way(B, A, silence);
     let pending = stage.send_together(A, &transaction);
     stage.expect_reply(&pending, "UNKNOWN");
-    assert_eq!(stage.worlds().iter().find_map(|world| world.journal().failure()), None);
+    assert_eq!(stage.worlds().failure(), None);
     assert_eq!(stage.committed().served_value("k{b}"), Some(b"2".to_vec()));
 }
