@@ -47,7 +47,8 @@ pub static CLIENT: &[CommandSpec] = &[
     spec("client|no-evict", 3, ADMIN, NO_KEY, Connection(client::no_evict), "connection",
         "Sets whether the connection may be closed because of its memory.").syntax("<ON|OFF>"),
     spec("client|no-touch", 3, OWN, NO_KEY, Connection(client::no_touch), "connection",
-        "Has no effect: reads leave no trace.").syntax("<ON|OFF>"),
+        "Sets whether the connection's reads count as a use of keys for eviction.")
+        .syntax("<ON|OFF>"),
     spec("client|pause", -3, ADMIN, NO_KEY, Connection(client::pause), "connection",
         "Holds back the commands of all connections for some milliseconds.")
         .syntax("timeout [WRITE|ALL]"),
