@@ -487,22 +487,19 @@ impl ServingLoop<'_> {
             let next = client.connection.next_overlapping(&view, &|| coalescer.lock(), id);
             // Do this before anything that waits: an unauthenticated connection may be closed at
             // any time.
-            if socket.login_guard.is_some() && client.connection.profile().is_authenticated {
-                socket.login_guard = None;
-            }
+            socket.login_guard.take_if(|_| client.connection.profile().is_authenticated);
             let is_cancellable = client.connection.profile().cancels_on_close;
             match next {
                 _ if is_cancellable && client.client.watch_socket(&socket.stream).is_err() => {
                     self.remove(key);
                 }
                 Next::Ask(request) => {
-                    let requester = client.connection.requester(id);
+                    let connection = &mut client.connection;
+                    let requester = connection.requester(id);
                     let token = is_cancellable.then(|| Arc::clone(&client.client) as _);
                     coalescer.lock().add_cancellable(requester, request, token);
                     client.requests += 1;
-                    if client.connection.has_later_requests()
-                        || !client.connection.output().is_empty()
-                    {
+                    if connection.has_later_requests() || !connection.output().is_empty() {
                         continue;
                     }
                     self.await_answers(key);

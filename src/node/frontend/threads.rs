@@ -101,16 +101,9 @@ pub fn serve(shared: &Shared, stream: TcpStream, mut tls: Option<Tls>, address: 
     let charge = ClientReservation::new(&shared.clients, &client);
     let (client, waiter) = (&client, Arc::<Waiter>::default());
     let inbox = Arc::new(SharedInbox(Arc::clone(&waiter) as Arc<dyn Inbox>));
-    let mut thread = ClientThread {
-        shared,
-        client,
-        connection,
-        charge,
-        waiter,
-        inbox,
-        in_flight: None,
-        login_guard,
-    };
+    let in_flight = None;
+    let mut thread =
+        ClientThread { shared, client, connection, charge, waiter, inbox, in_flight, login_guard };
     let ready = stream.set_read_timeout(None);
     let ready = ready.and_then(|()| stream.set_write_timeout(Some(STUCK_AFTER)));
     let ended = match ready.and_then(|()| thread.run(&mut wire)) {

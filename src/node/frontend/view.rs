@@ -1,4 +1,4 @@
-//! The node as a client's driver sees it: the core and the store.
+//! The node as a client's connection sees it: the core and the store.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;

@@ -34,16 +34,16 @@ const LOGIN_POLL: Duration = Duration::from_millis(100);
 /// The errors of the browser's socket; `TimedOut` without a login in time.
 pub fn run(
     wire: Wire<'_, TcpStream>,
-    relayed: &RelayedClient,
+    session: &RelayedClient,
     first: Vec<u8>,
     login_guard: &mut Option<UnauthenticatedGuard>,
 ) -> io::Result<()> {
     let (frames, buffer) = (WebSocketDecoder::default(), vec![0; READ_BYTES]);
     let (requests, replies) = (first, Vec::new());
-    let mut relay = Relay { wire, relayed, frames, buffer, requests, replies, has_ended: false };
+    let mut relay = Relay { wire, session, frames, buffer, requests, replies, has_ended: false };
     let login_by = Instant::now() + LOGIN_TIMEOUT;
     loop {
-        login_guard.take_if(|_| relayed.is_authenticated());
+        login_guard.take_if(|_| session.is_authenticated());
         if login_guard.is_some() && Instant::now() > login_by {
             return Err(ErrorKind::TimedOut.into());
         }
@@ -60,7 +60,7 @@ pub fn run(
 
 struct Relay<'a> {
     wire: Wire<'a, TcpStream>,
-    relayed: &'a RelayedClient,
+    session: &'a RelayedClient,
     frames: WebSocketDecoder,
     buffer: Vec<u8>,
     /// Bytes on their way to the session.
@@ -76,7 +76,7 @@ impl Relay<'_> {
     fn pass_requests(&mut self) -> io::Result<bool> {
         if !self.requests.is_empty() {
             // A session that has ended takes no more, but its last reply may still wait.
-            let written = at_once((&self.relayed.stream).write(&self.requests));
+            let written = at_once((&self.session.stream).write(&self.requests));
             let len = written.unwrap_or(Some(self.requests.len()));
             self.requests.drain(..len.unwrap_or(0));
             return Ok(len.is_some());
@@ -108,7 +108,7 @@ impl Relay<'_> {
             frames::write(PONG, &ping, &mut self.replies);
             return Ok(true);
         }
-        match at_once((&self.relayed.stream).read(&mut self.buffer)) {
+        match at_once((&self.session.stream).read(&mut self.buffer)) {
             Ok(None) => return Ok(false),
             Ok(Some(0)) | Err(_) => self.end(CloseCode::Normal),
             Ok(Some(len)) => frames::write(BINARY, &self.buffer[..len], &mut self.replies),
@@ -123,16 +123,16 @@ impl Relay<'_> {
 
     /// Waits until bytes can move.
     fn wait(&self, is_flushed: bool, awaits_login: bool) -> io::Result<()> {
-        let (mut browser, mut relayed) = (PollFlags::empty(), PollFlags::empty());
+        let (mut browser, mut session) = (PollFlags::empty(), PollFlags::empty());
         browser.set(PollFlags::IN, self.requests.is_empty() && !self.has_ended);
         browser.set(PollFlags::OUT, !is_flushed);
-        relayed.set(PollFlags::IN, self.replies.is_empty() && !self.has_ended);
-        relayed.set(PollFlags::OUT, !self.requests.is_empty());
+        session.set(PollFlags::IN, self.replies.is_empty() && !self.has_ended);
+        session.set(PollFlags::OUT, !self.requests.is_empty());
         let mut sockets =
-            [PollFd::new(self.wire.socket, browser), PollFd::new(&self.relayed.stream, relayed)];
+            [PollFd::new(self.wire.socket, browser), PollFd::new(&self.session.stream, session)];
         // `poll` reports a closed socket even without flags. A closed session's last replies may
         // still wait for the browser, so leave the session out, or this loop would spin.
-        let count = if relayed.is_empty() { 1 } else { 2 };
+        let count = if session.is_empty() { 1 } else { 2 };
         let is_stalled = !is_flushed || !self.requests.is_empty();
         let time = if awaits_login { Some(LOGIN_POLL) } else { is_stalled.then_some(STALL_MAX) };
         let time = time.and_then(|time| Timespec::try_from(time).ok());

@@ -33,9 +33,9 @@ pub fn serve(http: &mut HttpConnection<'_>, request: &Request) -> io::Result<()>
         Ok(key) => key,
         Err(refusal) => return http.answer(Some(request), &refusal, false),
     };
-    let relayed = RelayedClient::begin(shared, socket, socket.peer_addr()?)?;
+    let session = RelayedClient::begin(shared, socket, socket.peer_addr()?)?;
     // The users may have changed since the check.
-    if let Some(refusal) = needs_password(shared, request).filter(|_| relayed.began_open) {
+    if let Some(refusal) = needs_password(shared, request).filter(|_| session.began_open) {
         return http.answer(Some(request), &refusal, false);
     }
     let accept = BASE64_STANDARD.encode(Sha1::digest(format!("{key}{KEY_SUFFIX}")));
@@ -45,13 +45,13 @@ pub fn serve(http: &mut HttpConnection<'_>, request: &Request) -> io::Result<()>
     );
     // Until its login, a session has the time limit and the slot of an HTTP connection that waits
     // for a request.
-    let login_guard = (!relayed.began_open).then(|| waiting(shared, socket, http.address.ip()));
+    let login_guard = (!session.began_open).then(|| waiting(shared, socket, http.address.ip()));
     http.wire.write_all(head.as_bytes())?;
     http.wire.flush()?;
     socket.set_nonblocking(true)?;
     let wire = Wire { socket: &**socket, tls: http.wire.tls.as_deref_mut() };
     http.waiting = login_guard;
-    relay::run(wire, &relayed, hello(request), &mut http.waiting)?;
+    relay::run(wire, &session, hello(request), &mut http.waiting)?;
     socket.set_nonblocking(false)
 }
 
