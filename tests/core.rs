@@ -1,5 +1,5 @@
 //! Tests of the pure parts, which need no process, thread or file: the replica and the client
-//! sessions.
+//! connections.
 
 #[path = "common/allocator.rs"]
 mod allocator;

@@ -1,8 +1,9 @@
-//! Fuzzing of everything that reads bytes from outside: client sessions of both protocols, frames
-//! and handshakes of peers, entries and commands, the write-ahead log, snapshots, the identity
-//! file, JSON with its paths, queries of search, and the files and payloads of Redis. The module of
-//! each target states the properties that hold for *any* bytes; the target returns whether it
-//! accepted them. No input may cause a panic, a hang, or an allocation by an unverified length.
+//! Fuzzing of everything that reads bytes from outside: client connections of both protocols,
+//! frames and handshakes of peers, entries and commands, the write-ahead log, snapshots, the
+//! identity file, JSON with its paths, queries of search, and the files and payloads of Redis. The
+//! module of each target states the properties that hold for *any* bytes; the target returns
+//! whether it accepted them. No input may cause a panic, a hang, or an allocation by an unverified
+//! length.
 //!
 //! - `tests/inputs/corpus/<target>/` holds the inputs with which all runs begin. Most of them are
 //!   sound, and made by the targets' `seeds`: `UPDATE_CORPUS=1 cargo test --test inputs` rewrites

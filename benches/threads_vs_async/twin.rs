@@ -1,5 +1,5 @@
 //! The async twin: a front end on tokio's multi-threaded runtime, over the same node as the other
-//! two. One task serves each connection. The session, the store and the core are the node's own
+//! two. One task serves each socket. The connection, the store and the core are the node's own
 //! ([`ExternalClient`]), so only the way to wait for bytes and answers differs.
 //!
 //! In the plain twin each task asks the core by itself, as each thread of `--io threads` does. In
@@ -132,7 +132,7 @@ async fn batch(mut batcher: ExternalBatcher) -> ! {
     }
 }
 
-/// Lets the session write its pieces straight into a socket of tokio.
+/// Lets the connection write its pieces straight into a socket of tokio.
 struct TryWrite<'a>(&'a TcpStream);
 
 impl Write for TryWrite<'_> {

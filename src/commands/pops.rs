@@ -1,5 +1,5 @@
 //! The pops from the first of several keys that has elements: LMPOP, ZMPOP, and the blocking BLPOP,
-//! BRPOP, BLMPOP, BZPOPMIN, BZPOPMAX and BZMPOP. The session lets these wait, except in a
+//! BRPOP, BLMPOP, BZPOPMIN, BZPOPMAX and BZMPOP. The connection lets these wait, except in a
 //! transaction or a script.
 
 use nodesync_base::types::{Awaited, Database};

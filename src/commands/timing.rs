@@ -102,7 +102,7 @@ impl Command<'_> {
         count > BULK_MIN
     }
 
-    /// Its fingerprint, which is the same before and after a session has bound it.
+    /// Its fingerprint, which is the same before and after a connection has bound it.
     pub fn fingerprint(&self) -> Fingerprint {
         let command = self.without_database().1;
         if matches!(command, Command::Exec(_)) {

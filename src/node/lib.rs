@@ -107,9 +107,10 @@
 //!    messages and a mailbox behind it (`state/subscriptions.rs`, `clients/caches.rs`), or the
 //!    clients that wait for elements (`clients/pops.rs`);
 //! 5. the rest, each of them alone: inboxes, the store's slots (several in ascending order), the
-//!    tables of clients, strangers, contacts and pool threads, mailboxes, repeated warnings, lines
-//!    of the log (`process/logging.rs`), the log's spare segments (`wal/spare.rs`), and the cause,
-//!    the request and the sockets of [`Stop`] (`threading/stop.rs`).
+//!    tables of clients, unauthenticated connections, contacts and pool threads, mailboxes,
+//!    repeated warnings, lines of the log (`process/logging.rs`), the log's spare segments
+//!    (`wal/spare.rs`), and the cause, the request and the sockets of [`Stop`]
+//!    (`threading/stop.rs`).
 //!
 //! No lock is held across blocking I/O, except for a link's output. The link's thread holds that
 //! while it writes to the peer, and while it reads the chunks of a snapshot from the disk. Other

@@ -1,89 +1,64 @@
-//! The client protocols: bytes to commands, replies to bytes. Pure: no socket, thread or clock.
+//! The client protocols: this crate splits a client's bytes into requests, finds the command that
+//! each request names, checks that the client may call it, and encodes the replies. It is pure: no
+//! socket, thread or clock.
 //!
-//! Begin with [`Session::next`], which turns a connection's input into [`Work`]. The module
-//! [`psync`] stands apart: it is a replica's side of Redis's replication.
-//!
-//! # One port
-//!
-//! The first byte of a connection decides its protocol for its whole life:
-//!
-//! - `*`: **RESP**, what every Redis client speaks, version 2 until HELLO asks for 3 (`resp`).
-//!   Behind the first request a line is one of Redis's inline commands (`inline`);
-//! - anything else: the **line protocol**, for people with telnet or netcat and for scripts
-//!   (`line`), unless the first lines show that `redis-cli --pipe` has sent them (`first_lines`).
-//!
-//! Peers dial the same port. The node recognises them by their magic bytes before it makes a
-//! session. Line breaks before the first byte are skipped.
+//! The crate has the steps for one request. The loop that calls them, and keeps the requests of a
+//! pipeline in order, is `Connection` in the crate `service`. Begin with [`command`], the table of
+//! commands, and [`ConnState`], the state of a connection that commands read and change.
 //!
 //! # The path of a request
 //!
 //! ```text
-//! space() ─ bytes ─▶ input ─ resp | line ─▶ words ─ admission ─┬▶ reply ─────────────┐
-//!                                                              ├▶ question ─ driver ─┤
-//!                                                              └▶ run ─ driver ──────┤
-//! output() ◀─ bytes ──────────────────────── resp | line ◀─────────────────── reply ─┘
+//! bytes ─ framing ─▶ words ─ admission ─▶ row of the table ─┬▶ reply
+//!                                                           ├▶ `Command`, for the store
+//!                                                           ├▶ `NodeRequest`, for the node
+//!                                                           └▶ `JobStep`, for the Lua interpreter
 //! ```
 //!
-//! Words are spans of the receive buffer; nothing is copied before a command is encoded into its
-//! run. One table of commands, in `command`, serves both protocols; `admission` decides whether the
-//! client may call the command that the words name. The session answers commands about itself
-//! (`command::connection`) and about the table (`command::catalog`). It asks the node what only a
-//! node can answer ([`NodeRequest`]), and collects commands that need the store
-//! ([`commands`](nodesync_commands)) into runs: a pipeline of a thousand SETs is one proposal and
-//! one round trip.
+//! The *words* of a request are its command name and its arguments. They are spans of the receive
+//! buffer, so nothing is copied before the command is encoded. The command's row has a handler,
+//! which answers at once (PING, SELECT, COMMAND) or says what must be done: a command on data
+//! ([`commands`](nodesync_commands)), a [`NodeRequest`] such as INFO, or a step of a script
+//! [`Job`].
 //!
 //! Each folder imports only those above it:
 //!
 //! | folder | idea |
 //! |---|---|
 //! | `framing` | bytes to words, and replies to bytes |
-//! | `server` | what all sessions of a node share: limits, users, settings |
+//! | `server` | what all connections of a node share: limits, users, settings |
 //! | `connection` | what commands see and change of one connection |
 //! | `command` | the table, and the commands that need no store |
 //! | `admission` | whether a client may call a command now |
 //! | `replicated` | the commands of a source's replication stream as operations |
-//! | `script_calls` | what a session hands to the interpreter of scripts |
-//! | `session` | the pipeline of one client: its runs and its transaction |
+//! | `script_calls` | the jobs for the Lua interpreter, and the commands that scripts call |
 //!
-//! # Runs and order
+//! The module [`psync`] stands apart: it is a replica's side of Redis's replication.
 //!
-//! All commands of a run take one route. The consistency of the session (CONSISTENCY, READONLY) or
-//! of the command (WITH) and the kind of the command decide it:
+//! # Two protocols on one port
 //!
-//! | consistency | command | [`Work`] |
-//! |---|---|---|
-//! | strong | a run with a write in it | `Write`, one batch |
-//! | strong | a run of reads | `Read`, from the store after a ReadIndex |
-//! | eventual | SET without options, MSET, DEL, UNLINK | `Stamp`, by one node |
-//! | eventual | every other write, FLUSHALL included | `Write` with `eventual`, one batch |
-//! | eventual | reads | `ReadLocal`, from the state of this node |
-//! | any | a run with a script, an EXEC with one | `Script`, one [`Job`] |
+//! One table of commands serves both protocols. The first byte of a connection, after any line
+//! breaks, decides its protocol for its whole life:
 //!
-//! In a strong batch, the reads go through the log with the writes. So they see the writes before
-//! them and none after them. Reads that go through the names of the store (KEYS, SCAN, RANDOMKEY)
-//! enter the log only in a transaction, and have a run of their own. Eventual reads and blind
-//! writes go through the log too, while a logged write before them has no answer.
+//! - `*`: **RESP**, which every Redis client speaks, in version 2 until HELLO asks for 3. After the
+//!   first request, a plain line is one of Redis's inline commands.
+//! - Anything else: the **line protocol**, for people with telnet or netcat and for scripts, unless
+//!   the first lines show that `redis-cli --pipe` has sent them.
 //!
-//! A request that needs no store (PING, PUBLISH, MULTI) waits within the run for its turn. Several
-//! runs that need a majority may be in flight together ([`Session::next_ahead`]). Any other run
-//! waits for those before it. So within a pipeline, every command takes effect after those before
-//! it, in any mix of modes.
-//!
-//! CONSISTENCY sets the mode of a session's reads and writes. From READONLY to READWRITE, its reads
-//! are eventual in any mode. WITH overrides both for one command. RESET restores
-//! [`ServerInfo::consistency`].
+//! Peers dial the same port. The node recognises them by their magic bytes, so this crate never
+//! sees them.
 //!
 //! # Messages
 //!
-//! A client that listens to channels gets messages that no request has asked for. The node makes
-//! one [`Push`] for all receivers, and `Session::push` puts it between two replies. `topics` holds
-//! the client's own subscriptions. The node knows those of all clients ([`NodeRequest::Listen`]).
-//! MONITOR subscribes to the requests of all clients: while any client uses it, each session gives
-//! the node its answered requests as text (`monitor`).
+//! A subscriber gets messages that no request has asked for. The node makes one [`Push`] for all
+//! receivers, and each connection writes it between two replies. [`connection::topics`] holds the
+//! client's own subscriptions, and the node knows those of all clients ([`NodeRequest::Listen`]).
+//! MONITOR subscribes to the requests of all clients: while any client uses it, each connection
+//! gives the node its answered requests as text.
 //!
-//! A client that caches values (CLIENT TRACKING) gets such a message when a key has changed.
-//! `tracking` collects the keys of each run, and the driver passes them to the node before it
-//! executes the run.
+//! A client that caches values (CLIENT TRACKING) gets a message when a key has changed.
+//! [`connection::tracking`] collects the keys of its commands, and the connection passes them to
+//! the node before it executes those commands.
 //!
 //! # Errors
 //!

@@ -1,8 +1,8 @@
 //! # The simulator: a cluster in one thread, under virtual time
 //!
 //! [`run`](fn@run) builds a cluster of 1, 3, 5 or 7 nodes. Replicas, failure detectors, logs,
-//! snapshot files, stores, client sessions and the whole [`service`](nodesync_service) between
-//! session and replica are the server's own code. Clocks, disks, links, threads and clients are
+//! snapshot files, stores, and the whole [`service`](nodesync_service) between a client's bytes and
+//! the replica are the server's own code. Clocks, disks, links, threads and clients are
 //! models. One number, the seed, decides everything: the size of the cluster, all timings, the
 //! commands of the clients, and which faults strike when. The same seed gives the same run, event
 //! for event, on every machine; [`Report::trace_hash`] proves it. So no code here reads a real
@@ -63,7 +63,7 @@
 //! votes once in a term, whatever it has forgotten; terms and commit indexes never fall. Equal logs
 //! give equal states, equal snapshots, and equal digests at a checkpoint. A request is executed
 //! once and has one reply. Only requests that a client waits for are pending. A linearizable read
-//! covers all that was committed before it. A session reads its own eventual writes, and each is
+//! covers all that was committed before it. A connection reads its own eventual writes, and each is
 //! newer than those before it; versions never fall; a disk drops only eventual writes that are in
 //! the log. Memory and disk stay within their bounds. The replica's own check passes.
 //!
@@ -133,7 +133,7 @@
 //! - The sockets of the front end: readiness, partial writes, limits on connections.
 //! - The bytes of peers' frames, which `wire` fuzzes.
 //! - Commands beside reads and writes of keys: INFO, WAIT that really waits, and their like.
-//!   `node/left_out.rs` lists each job of a node that sessions do without, with the reason.
+//!   `node/left_out.rs` lists each job of a node that connections do without, with the reason.
 //! - Damage to the end of a log, which looks like a torn write.
 //! - The placeholder file that holds space for a snapshot, and the bound on the unsent bytes of a
 //!   link between groups.

@@ -101,8 +101,8 @@ pub struct Plan {
     pub keeps_tier_settings: bool,
     /// The least time of a long job on a reader thread.
     pub long_read: Duration,
-    /// True if sessions draw on the pool of their store, as in a server. The budgets of most runs
-    /// are too small for their requests.
+    /// True if connections draw on the pool of their store, as in a server. The budgets of most
+    /// runs are too small for their requests.
     pub connections_share_pool: bool,
 }
 

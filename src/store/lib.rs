@@ -64,7 +64,7 @@
 //!   commands come between them. A transaction is atomic.
 //! - [`Store::applied`]: a reader that has seen an index there sees all effects of the log up to
 //!   it. The writer stores the index last (release); the reader loads it first (acquire).
-//! - [`Overlays::put`]: each write becomes visible by itself. A session that has put a write
+//! - [`Overlays::put`]: each write becomes visible by itself. A connection that has put a write
 //!   in sees it, or a later one, in every newest read from then on.
 //!
 //! # Metadata and scripts

@@ -132,8 +132,8 @@ impl<'a> Overlays<'a> {
     pub fn undrained(&self, commands: &[u8]) -> (Vec<u8>, Version) {
         let mut merges = Vec::new();
         let mut newest = Version::default();
-        // A session's own writes are counted before their answer, so a session that looks for its
-        // own writes never stops here by mistake.
+        // A connection's own writes are counted before their answer, so a connection that looks for
+        // its own writes never stops here by mistake.
         if self.slots.overlaid() == 0 {
             return (merges, newest);
         }

@@ -41,11 +41,11 @@ pub struct Measured {
     pub reply_len: u64,
 }
 
-/// A session on a store with the data of size `n`.
+/// A connection on a store with the data of size `n`.
 pub struct Bench {
     n: usize,
     driven: Driven,
-    /// The limits of its next sessions.
+    /// The limits of its next connections.
     limits: Limits,
     /// The lines of `data.txt`: a key, and the requests that make it.
     data: Vec<(String, String)>,
@@ -67,7 +67,7 @@ impl Bench {
         Bench { n, driven, limits: Limits::default(), data, output: Vec::new() }
     }
 
-    /// Counts the requests of a case, in a new session on fresh data.
+    /// Counts the requests of a case, in a new connection on fresh data.
     pub fn measure(&mut self, text: &str) -> Result<Measured, String> {
         self.reconnect();
         self.refresh(text)?;
@@ -112,7 +112,7 @@ impl Bench {
         Arc::clone(store.working_memory())
     }
 
-    /// Lets the sessions of the next cases draw on the store's pool, as those of a node do.
+    /// Lets the connections of the next cases draw on the store's pool, as those of a node do.
     pub fn share_working_memory(&mut self) {
         self.limits.working_memory = self.working_memory();
     }

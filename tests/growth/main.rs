@@ -1,7 +1,7 @@
 //! No command's work or memory grows faster than in Redis, but for logarithms and the exceptions
 //! that the manual lists.
 //!
-//! Each line of `cases.txt` runs at two sizes, ten times apart, through the real session, driver,
+//! Each line of `cases.txt` runs at two sizes, ten times apart, through the real connection,
 //! scripts and store. The test counts steps (`values::steps`) and allocated bytes, never seconds.
 //! `costs` compares the counts with what each command states. `--nocapture` prints them.
 //!

@@ -1,6 +1,6 @@
 //! Each command keeps to the memory that was admitted for its request.
 //!
-//! The driver checks that in every test, but it allows a request the bytes that need no
+//! The connection checks that in every test, but it allows a request the bytes that need no
 //! reservation, and some slack. Here the pool is small, and the data is far larger than that slack.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -23,7 +23,7 @@ fn bench() -> Bench {
 }
 
 fn is_checked(case: &Case) -> bool {
-    // A node's driver walks the names in turns, and packs them. The fake node has no such walk.
+    // A node's connection walks the names in turns, and packs them. The fake node has no such walk.
     let walks = case.commands().iter().any(|(name, _)| name == "keys" || name == "scan");
     // A quadratic case would take hours at this size.
     !walks && !matches!(case.work, Order::Quadratic)

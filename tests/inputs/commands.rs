@@ -1,5 +1,5 @@
-//! The arguments of commands, from a session to a real store. An input has a request in each line,
-//! with blanks between its words and `~` for a blank within one. So damage never breaks the
+//! The arguments of commands, from a connection to a real store. An input has a request in each
+//! line, with blanks between its words and `~` for a blank within one. So damage never breaks the
 //! framing, as it mostly does in `session.rs`.
 //!
 //! - Each request gets one well-formed reply.

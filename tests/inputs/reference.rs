@@ -1,6 +1,6 @@
 //! Reference reader of the two client protocols. From all bytes of a connection at once it derives
-//! the number of replies that a session must give, and whether it must close; it also checks that
-//! output is well formed. It assumes the default limits, and inputs that stay below them.
+//! the number of replies that a connection must give, and whether it must close; it also checks
+//! that output is well formed. It assumes the default limits, and inputs that stay below them.
 
 use std::collections::BTreeSet;
 use std::iter::Peekable;

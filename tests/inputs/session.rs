@@ -1,14 +1,14 @@
 //! Client bytes, in both protocols. For any bytes, in pieces of any size:
 //!
-//! - the driver's commands, questions and output are the same, in order. From the level of
-//!   pipelines on, the route of a command depends on its run, and is not compared;
+//! - the connection's commands, requests to the node and output are the same, in order. From the
+//!   level of pipelines on, the route of a command depends on its run, and is not compared;
 //! - the output is well-formed RESP, or lines without a carriage return; without a password there
-//!   are as many replies as `reference.rs` counts requests, and the session closes where the
+//!   are as many replies as `reference.rs` counts requests, and the connection closes where the
 //!   reference does;
-//! - each piece of work keeps to the limits and to its description, and is finished before the next
-//!   one is handed out;
+//! - each request to the node keeps to the limits and to its description, and is finished before
+//!   the next one is handed out;
 //! - the buffers stay within the bytes received and the limits;
-//! - a closed session stays closed and writes nothing more.
+//! - a closed connection stays closed and writes nothing more.
 //!
 //! A fake without state plays the node: the outcome of a command depends on its words alone, and
 //! values contain line breaks.
@@ -92,7 +92,7 @@ fn settings() -> [Setting; 6] {
     std::array::from_fn(|at| Setting { level: levels[at / 3], ..newest[at % 3].clone() })
 }
 
-/// Node without state, behind a session.
+/// Node without state, behind a connection.
 struct FakeNode<'a> {
     setting: &'a Setting,
     status: Status,
@@ -102,7 +102,7 @@ struct FakeNode<'a> {
     trace: RefCell<Vec<u8>>,
     questions: RefCell<Vec<NodeRequest>>,
     job: RefCell<Option<Job>>,
-    /// True once the driver has read undrained writes: the next batch is an eventual session's.
+    /// True once the connection has read undrained writes: the next batch is an eventual session's.
     is_update: Cell<bool>,
 }
 
@@ -342,7 +342,7 @@ impl Prefetching for FakeNode<'_> {
     }
 }
 
-/// Session with its driver and its node.
+/// A connection with its node.
 struct Conversation<'a> {
     connection: Connection,
     node: FakeNode<'a>,
@@ -478,7 +478,7 @@ impl<'a> Conversation<'a> {
         }
     }
 
-    /// Checks that a closed session ignores further bytes.
+    /// Checks that a closed connection ignores further bytes.
     fn check_closed(&mut self) {
         let (trace, output) = (self.node.trace.borrow().clone(), self.output.clone());
         for more in [&b""[..], b"*1\r\n$4\r\nPING\r\n", b"PING\nSET k v\n"] {
@@ -487,7 +487,7 @@ impl<'a> Conversation<'a> {
             self.serve();
         }
         let same = (trace, &output) == (self.node.trace.borrow().clone(), &self.output);
-        assert!(same, "a closed session wrote more output");
+        assert!(same, "a closed connection wrote more output");
     }
 }
 
@@ -513,7 +513,7 @@ impl FakeNode<'_> {
             let may_piggyback = self.setting.level >= Level::PIPELINES && expected > 1;
             assert!(!is_update || !blind || may_piggyback, "no update: {command:?}");
             self.check_words(&command);
-            // After a refusal the driver requests no reads, except in a batch with a write.
+            // After a refusal the connection requests no reads, except in a batch with a write.
             if self.setting.refused.is_none() || command.is_write() {
                 self.trace.borrow_mut().push(if is_update { b'u' } else { b's' });
                 command.encode(&mut self.trace.borrow_mut());
@@ -576,7 +576,7 @@ impl FakeNode<'_> {
                 commands.for_each(|command| self.check_words(&command.expect("it can be decoded")));
             }
             Command::Merge(_) | Command::DeleteExpired(_) | Command::ChangeMembers(_) => {
-                panic!("no session can put this into the log: {command:?}");
+                panic!("no connection can put this into the log: {command:?}");
             }
             _ => {}
         }
@@ -708,7 +708,7 @@ fn answer(question: &NodeRequest) -> Reply {
     match question {
         NodeRequest::Leader => Reply::leader(Some(NodeId(5002))),
         NodeRequest::Time => Reply::time(Duration::from_micros(1_700_000_000_000_042)),
-        NodeRequest::Wait { .. } => panic!("WAIT is the driver's own"),
+        NodeRequest::Wait { .. } => panic!("WAIT is the connection's own"),
         NodeRequest::Nodes => Reply::Array(vec![Reply::Map(vec![
             pair("id", Reply::Integer(5001)),
             pair("alive", Reply::Boolean(true)),
@@ -717,7 +717,7 @@ fn answer(question: &NodeRequest) -> Reply {
         NodeRequest::Info { sections, .. } => {
             Reply::Verbatim(format!("# {}\r\na:b\r\n", sections.join(",")))
         }
-        NodeRequest::Listen(..) => panic!("the driver answers this itself"),
+        NodeRequest::Listen(..) => panic!("the connection answers this itself"),
         NodeRequest::Publish(_) | NodeRequest::Patterns => Reply::Integer(3),
         NodeRequest::ActiveChannels { .. } | NodeRequest::Listeners { .. } => {
             Reply::Array(Vec::new())

@@ -1,4 +1,4 @@
-//! Session with its real driver and the real store. A fake plays the node.
+//! A real connection on the real store. A fake plays the node.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -116,7 +116,7 @@ pub enum Route {
     Local,
 }
 
-/// Something that the session has asked of its node or of its connection.
+/// Something that the connection has asked of its node or of its front end.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Action {
     /// Commands that share a run, each in its byte form.
@@ -170,7 +170,7 @@ pub struct FakeNode {
     reading: RefCell<Vec<Vec<u8>>>,
     /// Their route, unless they follow a ReadIndex at once.
     read_route: Cell<Route>,
-    /// True once the driver has read undrained writes: the next batch is an eventual session's.
+    /// True once the connection has read undrained writes: the next batch is an eventual session's.
     is_update: Cell<bool>,
     /// The end of the client's job.
     job_end: RefCell<Option<JobEnd>>,
@@ -552,7 +552,7 @@ impl Prefetching for FakeNode {
     }
 }
 
-/// Session with its real driver, and the node that serves it.
+/// A real connection, and the node that serves it.
 pub struct Driven {
     connection: Connection,
     pub node: FakeNode,
@@ -565,7 +565,7 @@ impl Driven {
         Driven::on(RefCell::default(), limits, password, Consistency::Strong)
     }
 
-    /// Opens a session that begins with this consistency, on the store of an earlier one.
+    /// Opens a connection that begins with this consistency, on the store of an earlier one.
     pub fn on(
         store: RefCell<LoggedStore>,
         limits: Limits,
@@ -607,7 +607,7 @@ impl Driven {
         self.connection.profile().protocol
     }
 
-    /// The actions of the session since the last call.
+    /// The actions of the connection since the last call.
     pub fn take_log(&self) -> Vec<Action> {
         self.node.log.take()
     }
@@ -646,7 +646,7 @@ impl Driven {
         self.connection.end_input()
     }
 
-    /// Serves until the session waits for more bytes, or closes.
+    /// Serves until the connection waits for more bytes, or closes.
     pub fn serve(&mut self) {
         loop {
             let next = self.connection.next(&self.node);
@@ -732,7 +732,7 @@ impl FakeNode {
             NodeRequest::Changes { .. }
             | NodeRequest::ChangeMembers(_)
             | NodeRequest::Listen(..) => {
-                panic!("the driver answers this itself")
+                panic!("the connection answers this itself")
             }
             NodeRequest::Track(Some(Tracking { redirect: Some(0), .. })) => {
                 Reply::error("ERR The client ID you want redirect to does not exist")

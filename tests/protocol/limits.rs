@@ -1,4 +1,4 @@
-//! Limits for sessions under test.
+//! Limits for connections under test.
 
 use nodesync::protocol::Limits;
 

@@ -1,6 +1,6 @@
-//! The client protocols from outside: golden transcripts of sessions under `scripts/session`, and
-//! properties that hold for any bytes in any pieces. The driver and the store are real, a fake
-//! plays the node.
+//! The client protocols from outside: golden transcripts of connections under `scripts/session`,
+//! and properties that hold for any bytes in any pieces. The connection and the store are real, a
+//! fake plays the node.
 //!
 //! The language of the scripts (`UPDATE_GOLDENFILES=1` rewrites the expected output):
 //!
@@ -230,7 +230,7 @@ fn sessions_follow_their_scripts_with_every_value_cold() {
     assert!(has_cold && differences.is_empty(), "{}", differences.join("\n"));
 }
 
-/// Commands, output and final state of a session that receives these pieces.
+/// Commands, output and final state of a connection that receives these pieces.
 fn trace(
     limits: &Limits,
     password: Option<&str>,

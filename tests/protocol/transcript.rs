@@ -1,11 +1,11 @@
-//! The expected output of a session script: each request, then its reply.
+//! The expected output of a script in `scripts/session`: each request, then its reply.
 //!
 //! ```text
 //! > SET a 1                       a request
 //! < +OK                           its reply, with a blank in place of each CRLF
 //! >> MGET a b                     a request that was sent together with the one before it
 //! < *2 $1 1 $-1
-//!     log: write(a) · read(a b)   what the session has done for all of these, in order
+//!     log: write(a) · read(a b)   what the connection has done for all of these, in order
 //! ```
 //!
 //! An indented line that begins with a route is one run of commands:

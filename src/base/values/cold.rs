@@ -1,7 +1,8 @@
 //! References to blocks on disk, which load themselves.
 //!
 //! A [`BlockRef`] keeps its file from being removed. So any thread that holds a value can load its
-//! cold parts, whatever has happened to the key since. `storage` implements the [`BlockReader`].
+//! cold parts, whatever has happened to the key since. `persistence` implements the
+//! [`BlockReader`].
 //!
 //! Most methods of a value cannot return an error. If one of them fails to load a page, it unwinds
 //! by [`raise`] to the nearest [`catch`]. That is no panic: it runs no hook, and prints nothing.

@@ -1,4 +1,4 @@
-//! GEOADD, GEOPOS, GEOHASH and GEODIST. They set or get scores, which the session converts.
+//! GEOADD, GEOPOS, GEOHASH and GEODIST. They set or get scores, which the connection converts.
 
 use nodesync_base::values::geo::{Point, Unit};
 

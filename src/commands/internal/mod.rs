@@ -1,5 +1,5 @@
-//! The operations of the cluster itself. No row of the table parses to one: sessions, scripts and
-//! the leader make them, and the store runs those that write (`store/apply/batch.rs`).
+//! The operations of the cluster itself. No row of the table parses to one: connections, scripts
+//! and the leader make them, and the store runs those that write (`store/apply/batch.rs`).
 
 mod cluster;
 mod eviction;

@@ -100,7 +100,7 @@ fn cost_to_flush(estimate: &mut Estimate<'_, impl Sizes>, database: Option<Datab
     Cost::of_work(if estimate.flushed.replace(database) == Some(database) { 0 } else { CLEAR_WORK })
 }
 
-/// The session puts in the selected database.
+/// The connection puts in the selected database.
 fn flushdb(args: Args<'_>) -> Parsed<'_> {
     flushall(args).and_then(|_| plain(FlushDb { database: Database::ZERO, by: None }))
 }

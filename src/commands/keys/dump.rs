@@ -221,7 +221,7 @@ pub struct Restore<'a> {
     pub key: &'a [u8],
     pub kind: ObjectType,
     /// The encoded object. The parser leaves it empty for a payload of Redis, because it has no
-    /// memory for the decoded value: the session puts that in.
+    /// memory for the decoded value: the connection puts that in.
     pub value: &'a [u8],
     pub replace: bool,
     pub expiry: Expiry,

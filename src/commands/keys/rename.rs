@@ -1,5 +1,5 @@
-//! RENAME, RENAMENX, MOVE and COPY. The session reads the database of MOVE and COPY, and gives the
-//! destination its stored name (`protocol/admission/databases.rs`).
+//! RENAME, RENAMENX, MOVE and COPY. The connection reads the database of MOVE and COPY, and gives
+//! the destination its stored name (`protocol/admission/databases.rs`).
 
 use nodesync_base::types::Database;
 

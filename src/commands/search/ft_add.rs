@@ -1,7 +1,7 @@
 //! FT.ADD, FT.SAFEADD and FT.DEL: the writes of RediSearch 1, which are writes of hashes today.
 //!
 //! The group of the key may have an old copy of the catalog. So their operations know no index, and
-//! the session checks the index before them ([`INDEX_CHECK_ROW`]).
+//! the connection checks the index before them ([`INDEX_CHECK_ROW`]).
 
 use bytes::Bytes;
 use nodesync_base::values::Score;

@@ -57,7 +57,8 @@ impl CatalogEdit for FtAlter<'_> {
     }
 }
 
-/// FT.ALTER with a kind of field above level 8. Its session has checked the levels of all groups.
+/// FT.ALTER with a kind of field above level 8. Its connection has checked the levels of all
+/// groups.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FtAlterNewer<'a> {
     pub index: &'a [u8],

@@ -1,4 +1,4 @@
-//! XREAD and XREADGROUP, which read several streams atomically. With BLOCK the session lets them
+//! XREAD and XREADGROUP, which read several streams atomically. With BLOCK the connection lets them
 //! wait, except in a transaction or a script. `xreadgroup` has the delivery from one stream.
 
 use std::collections::BTreeSet;

@@ -13,7 +13,7 @@ use nodesync_base::values::Score;
 /// The longest code of an error, in bytes.
 const CODE_BYTES_MAX: usize = 128;
 
-/// A reply, which the session writes as RESP2, RESP3 or one line of the line protocol.
+/// A reply, which the connection writes as RESP2, RESP3 or one line of the line protocol.
 ///
 /// | reply | RESP2 | RESP3 | line |
 /// |---|---|---|---|

@@ -15,7 +15,7 @@ use super::reply::{DeferredReply, Reply};
 pub const REPLY_LEN_MAX: usize = 513 << 20;
 
 /// How the outcome of a command becomes its reply. A family brings its own replies as a `Format`.
-/// The other shapes matter to the session or to the line protocol.
+/// The other shapes matter to the connection or to the line protocol.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ReplyShape {
     /// The reply that follows from the type of the outcome: [`Reply::of`].
@@ -39,7 +39,7 @@ pub enum ReplyShape {
     Kind,
     /// DEL; on a line `OK: 2 deleted`.
     Deleted,
-    /// EXEC: the session makes the reply from all outcomes.
+    /// EXEC: the connection makes the reply from all outcomes.
     Exec,
     /// A step of a job, which brings its own reply.
     Script,

@@ -62,7 +62,8 @@ pub type Row = Spec<Parser>;
 /// What serves a command on data.
 #[derive(Clone, Copy)]
 pub enum Parser {
-    /// Reads the arguments. The table has checked their number, and the session the keys' lengths.
+    /// Reads the arguments. The table has checked their number, and the connection the keys'
+    /// lengths.
     Store(for<'a> fn(Args<'a>) -> Parsed<'a>),
     /// The list of subcommands: the row is a container such as `xinfo`, or its `help`.
     Help,

@@ -118,7 +118,7 @@ impl<'a> Operation<'a> for TDigestReset<'a> {
 
 fn load(args: Args<'_>) -> Parsed<'_> {
     let (key, value) = (args.at(1), args.at(2));
-    // To the session, an empty value means that RESTORE has a payload of Redis.
+    // To the connection, an empty value means that RESTORE has a payload of Redis.
     if value.is_empty() {
         return Err(Reply::of(Outcome::Failed(Failure::Malformed)));
     }

@@ -112,7 +112,9 @@ impl Router {
             request => (request, None),
         };
         let mut task = match request {
-            ForwardedRequest::Piggybacked(..) => unreachable!("the driver wraps a request once"),
+            ForwardedRequest::Piggybacked(..) => {
+                unreachable!("the connection wraps a request once")
+            }
             ForwardedRequest::Write(commands) => RequestWork::Commands(
                 FanOut::of_commands(commands, CommandOrder::Kept),
                 RequestKind::Write(0),

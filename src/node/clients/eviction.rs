@@ -430,7 +430,7 @@ mod tests {
         Connection::new(1, Arc::new(server_info), Duration::from_secs(1))
     }
 
-    /// A driver that has received and parsed these bytes.
+    /// A connection that has received and parsed these bytes.
     fn received(bytes: &[u8]) -> Connection {
         let mut connection = new_connection();
         connection.space()[..bytes.len()].copy_from_slice(bytes);

@@ -37,7 +37,8 @@ pub fn read(path: &Path) -> Result<AclFile, String> {
 /// Answers [`NodeRequest::AclFile`](nodesync_protocol::NodeRequest::AclFile) with the encoded
 /// command for the log, or with an error.
 pub fn answer(shared: &Shared, saves: bool) -> Reply {
-    let path = shared.config.users.aclfile.as_ref().expect("the session has checked the setting");
+    let path =
+        shared.config.users.aclfile.as_ref().expect("the connection has checked the setting");
     let node = shared.boot.incarnation();
     let command = if saves {
         save(shared, node, path)

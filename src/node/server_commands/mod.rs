@@ -157,7 +157,7 @@ pub fn answer(shared: &Shared, client: &Arc<ConnectedClient>, question: &NodeReq
         NodeRequest::Founders => members::founders(shared),
         NodeRequest::ConfirmMove => members::confirm_move(shared),
         question => describe(shared, question).unwrap_or_else(|| {
-            debug_assert!(false, "the driver answers this itself");
+            debug_assert!(false, "the connection answers this itself");
             Reply::Integer(0)
         }),
     }

@@ -47,7 +47,7 @@ pub fn result(shared: &Shared, number: i64, waits: bool) -> Reply {
 }
 
 fn run(shared: &Shared) {
-    let path = shared.config.dump_file().expect("the session has checked the setting");
+    let path = shared.config.dump_file().expect("the connection has checked the setting");
     let written = write(shared, &path);
     finish(shared, written.map_err(|error| format!("cannot save {}: {error}", path.display())));
 }

@@ -128,7 +128,7 @@ impl<'a> TestClient<'a> {
 const CLIENTS: u64 = 256;
 
 #[test]
-fn under_stress_sessions_get_their_own_answers_and_cancel_when_their_time_is_over() {
+fn under_stress_clients_get_their_own_answers_and_cancel_when_their_time_is_over() {
     let scratch = tempfile::tempdir().unwrap();
     let node = start(scratch.path(), &[]);
     let shared = &node.shared;

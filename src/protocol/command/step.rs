@@ -283,6 +283,6 @@ impl QueuedCommand {
     /// Decodes the command.
     pub fn command(&self) -> Command<'_> {
         let command = Command::decode_all(&self.encoded).next().and_then(Result::ok);
-        command.expect("the session has encoded it")
+        command.expect("the connection has encoded it")
     }
 }

@@ -97,7 +97,7 @@ impl Visitor<'_, '_> {
             Reply::ByProtocol(both) => self.reply(&both[usize::from(is_resp3)]),
             Reply::Elements(elements) => self.elements(elements),
             Reply::Deferred(deferred) => self.reply(&deferred.load()),
-            Reply::Remote(_) => unreachable!("only a session relays the bytes of another node"),
+            Reply::Remote(_) => unreachable!("only a connection relays the bytes of another node"),
         }
     }
 

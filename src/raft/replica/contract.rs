@@ -33,7 +33,7 @@ use super::{Envelope, Greeting, StoredAppend, StoredEntries, WalRecord};
 /// The number of a disk job: one step's records, synced together.
 pub type JobNo = u64;
 
-/// The name of one read request of a session.
+/// The name of one read request of a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ReadId(pub u64);
 
@@ -53,7 +53,7 @@ pub enum Alarm {
 /// An event that the replica learns of.
 #[derive(Clone, Debug)]
 pub enum Input {
-    /// A session proposes commands. `id` comes from
+    /// A connection proposes commands. `id` comes from
     /// [`Replica::next_request`](super::Replica::next_request).
     Propose {
         /// The request's name.
@@ -63,7 +63,7 @@ pub enum Input {
     },
     /// The scripts have run a proposal of [`Effects::delegated`], or return it.
     FinishDelegated(Box<DelegatedResult>),
-    /// A session requests a version for eventual writes. `id` comes from
+    /// A connection requests a version for eventual writes. `id` comes from
     /// [`Replica::next_stamp`](super::Replica::next_stamp).
     Stamp {
         /// The request's name.
@@ -71,12 +71,12 @@ pub enum Input {
         /// The writes, not stamped yet.
         writes: Vec<Write>,
     },
-    /// A session requests a linearizable read. The id comes from
+    /// A connection requests a linearizable read. The id comes from
     /// [`Replica::next_read`](super::Replica::next_read).
     Read(ReadId),
     /// A read that also needs the present time in the log, as long as the log can advance.
     ReadAfterTick(ReadId),
-    /// The session no longer waits for this read.
+    /// The connection no longer waits for this read.
     CancelRead(ReadId),
     /// A message from a peer.
     Message(Envelope),

@@ -90,7 +90,7 @@ pub struct Settings {
     /// The age at which eventual writes that are not in the log yet are written to the disk: half
     /// of the second within which they must be durable.
     pub sync_interval: Duration,
-    /// The bound on eventual writes that this node holds, in bytes; beyond it sessions wait.
+    /// The bound on eventual writes that this node holds, in bytes; beyond it connections wait.
     pub backlog_bytes_max: usize,
     /// The interval between two checkpoints in the log, if anything has happened.
     pub checkpoint_interval: Duration,

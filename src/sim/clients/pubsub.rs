@@ -1,4 +1,4 @@
-//! Clients publish and listen, by real sessions and the real table of listeners. Publications
+//! Clients publish and listen, by real connections and the real table of listeners. Publications
 //! travel between the nodes beside the messages of the replicas: late, lost, doubled, out of order.
 //!
 //! A listener must hear each message at most once, and those of one publisher in their order.

@@ -182,8 +182,8 @@ impl Clients<'_> {
             .map(|part| encode_part(part, eventual, means, selected, &mut bytes))
             .collect();
         skipped[0] += usize::from(loads);
-        // A session makes one batch of a pipeline that comes in one piece, behind no other request,
-        // and within the limits.
+        // A connection makes one batch of a pipeline that comes in one piece, behind no other
+        // request, and within the limits.
         let Limits { batch_commands_max, batch_bytes_max, .. } = self.plan.limits;
         let fits = parts.len() <= batch_commands_max && bytes.len() <= batch_bytes_max;
         // A SELECT between two requests ends the batch.

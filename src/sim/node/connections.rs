@@ -1,4 +1,4 @@
-//! The server's end of client connections: a real session driver for each. Bytes arrive late and in
+//! The server's end of client connections: a real [`Connection`] for each. Bytes arrive late and in
 //! pieces, and some clients take their replies slowly. `loops` gives each connection its turns.
 
 use std::cell::{Cell, RefCell};
@@ -35,7 +35,7 @@ use crate::state::{Process, ReadOwner, SimConnection, SimEvent, WaitsFor};
 /// The time-out of an upload. That of other requests may end before a ticket is announced.
 const UPLOAD_TIMEOUT_HEARTBEATS: u32 = 50;
 
-/// A driver's view of its node. It remembers local reads, which the checks look at afterwards.
+/// A connection's view of its node. It remembers local reads, which the checks look at afterwards.
 /// `left_out.rs` has the jobs of a node that it does not simulate.
 pub struct RecordingView<'a> {
     /// The node's monotonic clock and its wall clock.
@@ -191,7 +191,7 @@ impl NodeCommands for RecordingView<'_> {
     fn answer(&self, _: &Profile, question: &NodeRequest) -> Reply {
         let publication = match question {
             NodeRequest::Publish(publication) => publication,
-            // The session itself writes a change of the eviction policies to the log.
+            // The connection itself writes a change of the eviction policies to the log.
             NodeRequest::Configure(_) => return Reply::OK,
             // Tracking changes the way of writes to the log. No client listens for invalidations.
             NodeRequest::Track(_) | NodeRequest::TrackAhead(_) | NodeRequest::EndFormerTracking => {
@@ -261,7 +261,7 @@ fn on_loop<T>(work: impl FnOnce() -> T) -> T {
     work()
 }
 
-/// Lets a session go on until it has to wait, and returns its output.
+/// Lets a connection go on until it has to wait, and returns its output.
 pub fn converse(connection: &mut Connection, view: &RecordingView<'_>) -> Vec<u8> {
     let mut output = Vec::new();
     while let Next::Flush | Next::Yield = connection.next(view) {
@@ -271,8 +271,8 @@ pub fn converse(connection: &mut Connection, view: &RecordingView<'_>) -> Vec<u8
     output
 }
 
-/// Lets the session of a replica go on until it has to wait, and returns its output; `None` if it
-/// closes. It gets its ReadIndex at once: the checks hold for a copy of any age.
+/// Lets the connection of a replica go on until it has to wait, and returns its output; `None` if
+/// it closes. It gets its ReadIndex at once: the checks hold for a copy of any age.
 pub fn feed_replica(connection: &mut Connection, view: &RecordingView<'_>) -> Option<Vec<u8>> {
     let mut output = Vec::new();
     loop {
@@ -287,7 +287,7 @@ pub fn feed_replica(connection: &mut Connection, view: &RecordingView<'_>) -> Op
     }
 }
 
-/// The facts and limits that all sessions of a node share.
+/// The facts and limits that all connections of a node share.
 pub fn server_info(node: NodeId, limits: &Limits) -> Arc<ServerInfo> {
     Arc::new(ServerInfo { limits: limits.clone(), ..ServerInfo::new(node, "simulated") })
 }
@@ -512,7 +512,7 @@ impl Threads<'_> {
         self.has_turn_soon(connection);
     }
 
-    /// Gives the session the bytes that have come. False if it takes none.
+    /// Gives the connection the bytes that have come. False if it takes none.
     fn feed(&mut self, number: usize) -> bool {
         let SimConnection { connection, inbox, .. } = &mut self.connections[number];
         let Some(connection) = connection.as_mut().filter(|_| !inbox.is_empty()) else {

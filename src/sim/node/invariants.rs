@@ -122,7 +122,7 @@ impl Node<'_> {
         }
     }
 
-    /// A session has read a key from the state of its own node.
+    /// A connection has read a key from the state of its own node.
     pub(super) fn check_read(&mut self, connection: usize, key: &Key, outcome: &Outcome) {
         let node = &*self.machine;
         let group = self.membership.as_deref();

@@ -1,7 +1,7 @@
 //! The jobs of a [`NodeView`](nodesync_service::NodeView) that the simulator leaves out, and why.
 //!
 //! No run can find a bug in the server's code for these jobs; only tests with real threads can. The
-//! simulated jobs are in `sessions`. Two of them are partial: `answer` knows only PUBLISH and an
+//! simulated jobs are in `connections`. Two of them are partial: `answer` knows only PUBLISH and an
 //! empty full copy, and fails the run for any other question. `listen` has no waiting messages to
 //! pass on, because `clients/pubsub.rs` delivers each at once.
 
@@ -46,9 +46,9 @@ impl WakeUps for RecordingView<'_> {
     }
 }
 
-/// The driver holds nothing back. Only large values need a permit, and those of simulated sessions
-/// are small. A server's session refuses a write early if memory is full; here the write goes on to
-/// the replica, whose own refusals are the ones that `memory` checks.
+/// The connection holds nothing back. Only large values need a permit, and those of simulated
+/// connections are small. A server's connection refuses a write early if memory is full; here the
+/// write goes on to the replica, whose own refusals are the ones that `memory` checks.
 impl Throttling for RecordingView<'_> {
     fn work_permit(&self) -> Option<WorkPermit> {
         Some(Arc::new(()))
@@ -91,7 +91,7 @@ impl Administration for RecordingView<'_> {
     }
 }
 
-/// No session turns CLIENT TRACKING on. Its races are those between real threads, which are not
+/// No connection turns CLIENT TRACKING on. Its races are those between real threads, which are not
 /// modelled. `groups/oracle/followers` uses the table of tracked keys directly, for moves of slots.
 impl KeyTracking for RecordingView<'_> {
     fn track(&self, _: &RunKeys) {}

@@ -1,6 +1,6 @@
 //! Scripts: clients call them, and the thread of a node runs them with the real
-//! [`Scripts`](nodesync_service::Scripts) and the real interpreter. `node/workers/script.rs` does
-//! the same with a thread that waits.
+//! [`Scripts`](nodesync_script_runs::Scripts) and the real interpreter. `node/workers/script.rs`
+//! does the same with a thread that waits.
 //!
 //! A script does what a command would do, on keys that other clients use by commands. So the
 //! history of a key judges its scripts too: none is done in part or twice, and each reply is true.

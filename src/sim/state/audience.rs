@@ -30,7 +30,7 @@ pub struct Talker {
     /// The node and the process that it is connected to.
     pub node: usize,
     pub life: u64,
-    /// Names its connection.
+    /// The number of its connection.
     pub connection_id: u64,
     /// `None` while it has no connection.
     pub connection: Option<Box<Connection>>,
@@ -40,7 +40,7 @@ pub struct Talker {
     pub heard: BTreeMap<u64, u64>,
 }
 
-/// Something that a session has asked its node for.
+/// Something that a connection has asked its node for.
 #[derive(Debug)]
 pub enum Talk {
     Listen(SubscriptionChange),

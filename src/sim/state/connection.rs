@@ -28,7 +28,7 @@ pub struct SimConnection {
     /// `None` once the connection is closed.
     pub connection: Option<Box<Connection>>,
     pub waits_for: WaitsFor,
-    /// Bytes that the session has not taken yet.
+    /// Bytes that the connection has not taken yet.
     pub inbox: Vec<u8>,
     /// The time at which the latest bytes arrive, to and from the node.
     pub latest: [Now; 2],

@@ -14,7 +14,7 @@ pub const UPLOAD_BUDGET_BYTES: usize = 3 << 20;
 /// attribute each reservation to an upload.
 #[derive(Debug)]
 pub struct UploadQueue {
-    /// The limits of the sessions that upload.
+    /// The limits of the connections that upload.
     pub limits: Limits,
     stalls_checked_at: Now,
 }

@@ -1,4 +1,4 @@
-//! Clients follow the changes of keys, by real sessions and the real
+//! Clients follow the changes of keys, by real connections and the real
 //! [`Feed`](nodesync_service::Feed) of each node. Whoever loses its node goes on at another one.
 //!
 //! Each change must be told once, in the order of the log, and with the same content by every node.
@@ -77,8 +77,8 @@ impl FeedReaders {
         Duration::from_micros(1 + self.rng.below(PAUSE_MICROS))
     }
 
-    /// A reader connects, hangs up, calls, or looks for its reply. `open` makes a session with an
-    /// id at a node, and `serve` runs a session until it has to wait.
+    /// A reader connects, hangs up, calls, or looks for its reply. `open` makes a connection with
+    /// an id at a node, and `serve` runs a connection until it has to wait.
     pub fn turn(
         &mut self,
         nodes: &[SimNode],

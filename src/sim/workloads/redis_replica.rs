@@ -1,5 +1,5 @@
-//! A model of a Redis that is a replica of the cluster, served by a real session. Its bytes come in
-//! pieces, its connection breaks at any byte, and it goes on at the same node or at another one.
+//! A model of a Redis that is a replica of the cluster, served by a real connection. Its bytes come
+//! in pieces, its link breaks at any byte, and it goes on at the same node or at another one.
 //!
 //! It must apply each entry once, whole, and in the order of the log. Real servers test the effect
 //! of the commands (`tests/processes/compatibility/replicaof/psync.rs`), so the model checks only
@@ -59,8 +59,9 @@ impl RedisReplica {
         RedisReplica { rng: Rng::new(seed), node, position, index, libraries, link }
     }
 
-    /// The replica connects, loses its connection, or receives. `open` makes a session at a node.
-    /// `serve` runs a session until it has to wait, and returns its output; `None` if it closes.
+    /// The replica connects, loses its link, or receives. `open` makes a connection at a
+    /// node. `serve` runs a connection until it has to wait, and returns its output; `None` if it
+    /// closes.
     pub fn turn(
         &mut self,
         nodes: &[SimNode],

@@ -27,7 +27,7 @@ const PAUSE_MICROS: u64 = 20_000;
 /// One in this many of these commands is followed by a fault of the source.
 const FAULT_EVERY: u64 = 120;
 
-/// The clock of a replica's session runs this many times as fast as its node's. A stream gets a
+/// The clock of a replica's connection runs this many times as fast as its node's. A stream gets a
 /// PING after a second of silence, which the other workloads never leave.
 const REPLICA_CLOCK_SPEED: u64 = 100;
 

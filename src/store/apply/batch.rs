@@ -278,7 +278,7 @@ impl<'a> Batch<'a> {
 
 /// Changes a user by rules, or deletes it.
 fn change_user(metadata: &SharedMetadata, name: &[u8], rules: Option<&[&[u8]]>) -> Outcome {
-    // Sessions send no other names.
+    // Connections send no other names.
     let Some(name) = std::str::from_utf8(name).ok().filter(|name| is_user_name(name)) else {
         return Outcome::Failed(Failure::Rule(RuleError::Syntax));
     };

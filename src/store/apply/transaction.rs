@@ -27,8 +27,8 @@ impl Batch<'_> {
             return Err(Malformed("transaction within a transaction"));
         }
         Ok(match self.are_as_watched(&exec.watched) {
-            // The log lacks the pipelined WATCH. The session sends the EXEC again, with the states
-            // from the reply to that WATCH.
+            // The log lacks the pipelined WATCH. The connection sends the EXEC again, with the
+            // states from the reply to that WATCH.
             None => self.send_back(command, StopReason::PredecessorIncomplete),
             Some(false) => Outcome::Nil,
             Some(true) if self.limits.has_loaded_its_share(self.keys.memory_limit) => {

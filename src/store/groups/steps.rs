@@ -32,7 +32,7 @@ impl Batch<'_> {
             return Some(Outcome::Nil);
         }
         // In a single group, a write waits for eviction or for its predecessor. All later commands
-        // wait with it, so that the last outcome tells a driver whether it must send any again.
+        // wait with it, so that the last outcome tells a connection whether it must send any again.
         if self.keys.layout.is_none() && command.has_outcome() {
             return self
                 .parts

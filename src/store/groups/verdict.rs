@@ -1,4 +1,4 @@
-//! Whether a group does a command. Sessions ask before they propose, to save a detour; only the
+//! Whether a group does a command. Connections ask before they propose, to save a detour; only the
 //! answer where the entry is applied counts.
 
 use nodesync_base::types::Failure;

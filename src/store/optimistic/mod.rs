@@ -275,7 +275,7 @@ impl OptimisticTransaction {
         self.libraries.as_ref().is_some_and(|(_, effects)| effects.allows_oom)
     }
 
-    /// Performs a command of a session. It must be one that MULTI may hold. The caller
+    /// Performs a command of a connection. It must be one that MULTI may hold. The caller
     /// [follows its links](Command::follow_links).
     ///
     /// # Errors

@@ -1,4 +1,4 @@
-//! A snapshot whose records are stored apart from its other sections, as `storage` keeps them.
+//! A snapshot whose records are stored apart from its other sections, as `persistence` keeps them.
 
 use std::io::{self, Read};
 use std::mem;

@@ -69,7 +69,7 @@ fn an_eventual_dbsize_is_exact_in_the_middle_of_a_drain() {
     let commands: Vec<_> = writes.iter().flat_map(drain).collect();
     assert_eq!(sizes_within(&mut writer, &commands, &[]), [3; 3].map(Outcome::Integer));
 
-    // The log has this write before its session gets the answer.
+    // The log has this write before its connection gets the answer.
     let late = [write(b"c", Some(b""), at)];
     assert_eq!(sizes_within(&mut writer, &drain(&late[0]), &late), [Outcome::Integer(4)]);
 

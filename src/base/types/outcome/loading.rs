@@ -1,7 +1,7 @@
 //! Outcomes that are deferred, or share a partly cold collection.
 //!
-//! A client's session reads those window by window. A script and a response to another group need
-//! all of an outcome at once, in code that can neither wait nor fail, so they load it first.
+//! A client's connection reads those window by window. A script and a response to another group
+//! need all of an outcome at once, in code that can neither wait nor fail, so they load it first.
 
 use super::{Elements, Failure, Outcome};
 use crate::values::cold;

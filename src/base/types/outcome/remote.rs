@@ -16,7 +16,7 @@ pub struct ReplyId {
 
 byte_form!(struct ReplyId { log, request });
 
-/// A reply at another node, which keeps it while a session holds this handle.
+/// A reply at another node, which keeps it while a connection holds this handle.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RemoteReply(Arc<ReplyId>);
 

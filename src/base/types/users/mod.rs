@@ -397,7 +397,7 @@ impl ByteForm for Users {
     }
 }
 
-/// The users as of the last applied entry, which every session of a node reads.
+/// The users as of the last applied entry, which every connection of a node reads.
 pub type SharedUsers = Arc<Replicated<Users>>;
 
 impl Replicated<Users> {
@@ -420,12 +420,12 @@ impl Replicated<Users> {
 
     /// Sets whether the cluster has yet to take the node's ACL file.
     pub fn set_awaits_file(&self, awaits_file: bool) {
-        // Pairs with the load in `are_known`: a session that passes there gets the file's users.
+        // Pairs with the load in `are_known`: a connection that passes there gets the file's users.
         self.local.file.store(awaits_file, Ordering::Release);
         self.advance_revision();
     }
 
-    /// True if sessions may go by these users.
+    /// True if connections may go by these users.
     pub fn are_known(&self) -> bool {
         !self.local.file.load(Ordering::Acquire) && self.are_current()
     }
@@ -440,7 +440,7 @@ impl Replicated<Users> {
     /// This node has all that the cluster knew when the node joined it.
     pub fn complete(&self) {
         self.local.index.store(0, Ordering::Relaxed);
-        // Sessions look again.
+        // Connections look again.
         self.advance_revision();
     }
 }

@@ -222,7 +222,7 @@ fn the_deepest_document_fits_the_stack_of_a_client() {
             assert_eq!(text(&document), nested(DEPTH_MAX, "2"));
         }
     };
-    // A client's thread has 1 MiB, and its session needs a part of that.
+    // A client's thread has 1 MiB, and its connection needs a part of that.
     std::thread::Builder::new().stack_size(512 << 10).spawn(work).unwrap().join().unwrap();
 }
 

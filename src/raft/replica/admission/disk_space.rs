@@ -9,7 +9,7 @@
 //! reserved for the snapshot takes the deletions, and the snapshot fits after them.
 //!
 //! Another program may take the whole reserve. Deletions then go into the log segments that exist
-//! (`wal/spare.rs`), and a small snapshot replaces a placeholder (`storage/volume.rs`).
+//! (`wal/spare.rs`), and a small snapshot replaces a placeholder (`persistence/volume.rs`).
 
 use nodesync_base::types::{Founding, Index};
 
@@ -192,7 +192,7 @@ pub(in crate::replica) fn log_limit_of(heartbeat: &Heartbeat, raft: &Raft) -> u6
     log_limit(known, heartbeat.disk_headroom)
 }
 
-/// The bytes by which a write may pass the headroom. So usual writes use it up: sessions then
+/// The bytes by which a write may pass the headroom. So usual writes use it up: connections then
 /// refuse them one by one, and the cluster does not look healthy while it refuses them.
 fn overshoot(space: DiskSpace) -> u64 {
     (space.segment / 2).min(OVERSHOOT_BYTES_MAX)

@@ -39,7 +39,7 @@ pub(in crate::replica) use budget::{MemoryBudget, NodeCondition};
 use process::ProcessMeter;
 use tiering::TierMeter;
 
-/// Memory counts as full when less than the bound divided by this is left. So a session refuses
+/// Memory counts as full when less than the bound divided by this is left. So a connection refuses
 /// small writes one by one before the replica has to refuse a batch of them as a whole.
 const MARGIN_PART: u64 = 64;
 

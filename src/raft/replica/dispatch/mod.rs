@@ -337,7 +337,7 @@ impl Replica {
     /// Takes in a message of a peer: judges its sender and its term, then hands it on.
     fn receive(&mut self, now: Now, envelope: Envelope, effects: &mut Effects) {
         let Envelope { from, to, term, .. } = envelope;
-        // A peer may send anything: strangers and absurd terms are ignored.
+        // A peer may send anything: non-members and absurd terms are ignored.
         if !self.peers.contains(from) || to != self.settings.id || term > TERM_MAX {
             return;
         }

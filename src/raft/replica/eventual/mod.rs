@@ -30,7 +30,7 @@
 //! after its answer. A write that is not in the log after half a second goes to the node's own
 //! disk.
 //!
-//! **Back-pressure.** An outbox is bounded in bytes. A session whose write finds no space waits.
+//! **Back-pressure.** An outbox is bounded in bytes. A connection whose write finds no space waits.
 //!
 //! **Checkpoints** (`checkpoints.rs`). From time to time the leader appends a checkpoint. There,
 //! the replicas drop the tombstones up to a floor (`floor.rs`), and compare the digests of their

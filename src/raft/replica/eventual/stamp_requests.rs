@@ -133,7 +133,7 @@ impl StampRequests {
         self.remove(seq)
     }
 
-    /// Removes a request whose session no longer waits.
+    /// Removes a request whose connection no longer waits.
     pub fn cancel(&mut self, seq: u64) -> Cancelled {
         match self.remove(seq) {
             Some(StampRequest { sent_count: 0, .. }) => Cancelled::Unsent,

@@ -6,7 +6,7 @@
 //! ```
 //!
 //! The floor of the tombstones and the moves of slots wait for each member that may hold eventual
-//! writes. A standby holds none: its sessions send theirs through the log. A demoted member may
+//! writes. A standby holds none: its connections send theirs through the log. A demoted member may
 //! have stamped writes before it heard of its demotion, so it counts until it reports that it has
 //! drained. A promoted one counts before it takes the first write.
 //!

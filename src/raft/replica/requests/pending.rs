@@ -35,8 +35,8 @@ pub enum Cancelled {
 }
 
 impl Cancelled {
-    /// The session's answer to its cancelled request. `server` is the node that would have served
-    /// it, if one was known.
+    /// The answer to a connection's cancelled request. `server` is the node that would have
+    /// served it, if one was known.
     pub fn outcome(self, server: Option<NodeId>) -> Unserved {
         match (self, server) {
             (Cancelled::Unsent, None) => Rejected::NoLeader.into(),
@@ -215,7 +215,7 @@ impl PendingProposals {
         proposals.map(answer).collect()
     }
 
-    /// Removes the request `seq`, for which no session waits any longer.
+    /// Removes the request `seq`, for which no connection waits any longer.
     pub fn cancel(&mut self, seq: u64) -> Cancelled {
         match self.remove(seq) {
             Some(PendingProposal { sent_count: 0, .. }) => Cancelled::Unsent,

@@ -1,4 +1,4 @@
-//! Handshakes of members and strangers, with flipped bits among them.
+//! Handshakes of members and foreign nodes, with flipped bits among them.
 
 use proptest::prelude::*;
 
