@@ -494,11 +494,11 @@ impl ServingLoop<'_> {
                     self.remove(key);
                 }
                 Next::Ask(request) => {
-                    let connection = &mut client.connection;
-                    let requester = connection.requester(id);
+                    let requester = client.connection.requester(id);
                     let token = is_cancellable.then(|| Arc::clone(&client.client) as _);
                     coalescer.lock().add_cancellable(requester, request, token);
                     client.requests += 1;
+                    let connection = &mut client.connection;
                     if connection.has_later_requests() || !connection.output().is_empty() {
                         continue;
                     }

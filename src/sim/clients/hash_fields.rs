@@ -1,4 +1,5 @@
-//! Clients use fields of a hash that have deadlines, in runs with [`Feature::FieldExpiry`].
+//! Clients use fields of a hash that have deadlines, in runs with
+//! [`Feature::FieldExpiry`](crate::features::Feature::FieldExpiry).
 //!
 //! Each field is judged as a key with a deadline is. The fields of a hash come and go beside each
 //! other, so the hash sometimes ends with its last field, and sometimes outlives them.

@@ -2,7 +2,7 @@
 //!
 //! A link is connected to one life of its peer. A message for that life never reaches a later one.
 //! When a link breaks, the messages under way arrive late or never, perhaps after those of the next
-//! connection; the sender connects again and steps [`Input::LinkUp`]. A blocked link keeps its
+//! connection; the sender connects again and steps `Input::LinkUp`. A blocked link keeps its
 //! messages, as TCP does, until it is free again or breaks. A port without a process refuses.
 //!
 //! Within a connection messages keep their order and none is lost, unless the seed says otherwise:
