@@ -192,9 +192,9 @@ impl NodeCommands for FakeNode<'_> {
         act(&mut RedisReplicas::new(0))
     }
 
-    fn answer(&self, _: &Profile, question: &NodeRequest) -> Reply {
-        self.questions.borrow_mut().push(question.clone());
-        answer(question)
+    fn answer(&self, _: &Profile, request: &NodeRequest) -> Reply {
+        self.questions.borrow_mut().push(request.clone());
+        answer(request)
     }
 
     fn listen(&self, _: &SubscriptionChange, _: &mut dyn FnMut(&Push)) {}
@@ -703,9 +703,9 @@ fn written(command: &Command<'_>) -> Outcome {
     }
 }
 
-fn answer(question: &NodeRequest) -> Reply {
+fn answer(request: &NodeRequest) -> Reply {
     let pair = |name, value| (Reply::text(name), value);
-    match question {
+    match request {
         NodeRequest::Leader => Reply::leader(Some(NodeId(5002))),
         NodeRequest::Time => Reply::time(Duration::from_micros(1_700_000_000_000_042)),
         NodeRequest::Wait { .. } => panic!("WAIT is the connection's own"),

@@ -390,10 +390,10 @@ impl NodeCommands for FakeNode {
         act(&mut RedisReplicas::new(0))
     }
 
-    fn answer(&self, _: &Profile, question: &NodeRequest) -> Reply {
+    fn answer(&self, _: &Profile, request: &NodeRequest) -> Reply {
         self.note_local_read();
-        self.note(Action::Ask(question.clone()));
-        self.reply(question)
+        self.note(Action::Ask(request.clone()));
+        self.reply(request)
     }
 
     fn listen(&self, listening: &SubscriptionChange, _: &mut dyn FnMut(&Push)) {
@@ -704,7 +704,7 @@ impl Driven {
 }
 
 impl FakeNode {
-    fn reply(&self, question: &NodeRequest) -> Reply {
+    fn reply(&self, request: &NodeRequest) -> Reply {
         let node = |id: i64, role: &'static str| {
             let name = Reply::text("id");
             Reply::Map(vec![
@@ -713,7 +713,7 @@ impl FakeNode {
                 (Reply::text("alive"), Reply::Boolean(id != 5002)),
             ])
         };
-        match question {
+        match request {
             NodeRequest::Leader => Reply::leader(self.leader),
             NodeRequest::Time => Reply::time(Duration::from_micros(1_700_000_000_000_042)),
             NodeRequest::Nodes => Reply::Array(vec![node(5001, "follower"), node(5002, "unknown")]),
@@ -722,7 +722,7 @@ impl FakeNode {
                 Reply::Integer(12),
                 Reply::Array(vec![Reply::Array(vec![Reply::text("127.0.0.1")])]),
             ]),
-            NodeRequest::Shard(question) => FakeNode::topology().answer(*question),
+            NodeRequest::Shard(query) => FakeNode::topology().answer(*query),
             NodeRequest::Info { .. } => {
                 Reply::Verbatim("# Server\r\nnodesync_version:0.1.0\r\n\r\n# Raft\r\n".into())
             }

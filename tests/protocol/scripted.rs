@@ -34,8 +34,8 @@ impl ScriptNode for Node {
         Duration::MAX
     }
 
-    fn answer(&self, question: &NodeRequest) -> Option<Reply> {
-        matches!(question, NodeRequest::Publish(_)).then_some(Reply::Integer(0))
+    fn answer(&self, request: &NodeRequest) -> Option<Reply> {
+        matches!(request, NodeRequest::Publish(_)).then_some(Reply::Integer(0))
     }
 }
 

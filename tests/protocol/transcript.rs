@@ -100,7 +100,7 @@ fn action(action: &Action) -> String {
     match action {
         Action::Run(route, commands) => run(*route, &commands.concat()),
         Action::Stamp(writes) => format!("stamp: {}", joined(writes.iter().map(stamped), " · ")),
-        Action::Ask(asked) => format!("ask the node: {}", question(asked)),
+        Action::Ask(asked) => format!("ask the node: {}", request_text(asked)),
         Action::Listen(change) => listening(change),
         Action::TrackReads(read) => format!("may cache: {}", keys(read)),
         Action::TrackWrites(written) => format!("is about to write: {}", keys(written)),
@@ -188,9 +188,9 @@ fn flag(name: &str, is_set: bool) -> String {
     if is_set { format!(" {name}") } else { String::new() }
 }
 
-/// A question as the command that asks it, with the arguments that the node gets.
-fn question(question: &NodeRequest) -> String {
-    match question {
+/// A request to the node as the command that makes it, with the arguments that the node gets.
+fn request_text(request: &NodeRequest) -> String {
+    match request {
         NodeRequest::Leader => "LEADER".into(),
         NodeRequest::Nodes => "NODES".into(),
         NodeRequest::Role => "ROLE".into(),
@@ -243,7 +243,7 @@ fn question(question: &NodeRequest) -> String {
         NodeRequest::TrackingInfo { has_caching_call } => {
             format!("CLIENT TRACKINGINFO{}", flag("(after CLIENT CACHING)", *has_caching_call))
         }
-        other => panic!("give this question its words in transcript.rs: {other:?}"),
+        other => panic!("give this request its words in transcript.rs: {other:?}"),
     }
 }
 

@@ -54,11 +54,11 @@ const SLOT_NAMES_MAX: usize = 100_000;
 
 /// Answers a request of `client` to its node.
 #[expect(clippy::too_many_lines, reason = "one flat match")]
-pub fn answer(shared: &Shared, client: &Arc<ConnectedClient>, question: &NodeRequest) -> Reply {
+pub fn answer(shared: &Shared, client: &Arc<ConnectedClient>, request: &NodeRequest) -> Reply {
     let (clients, statistics) = (&shared.clients, &shared.statistics);
-    match question {
+    match request {
         NodeRequest::Role => role(shared),
-        NodeRequest::Sentinel(question) => sentinel::answer(shared, client, *question),
+        NodeRequest::Sentinel(query) => sentinel::answer(shared, client, *query),
         NodeRequest::Info { sections, .. } if client.latest().1.is_at_sentinel_port => {
             sentinel::info(shared, client, sections)
         }
@@ -132,10 +132,10 @@ pub fn answer(shared: &Shared, client: &Arc<ConnectedClient>, question: &NodeReq
         NodeRequest::LatencyHistory { event } => statistics.history(event),
         NodeRequest::ResetLatency { events } => statistics.reset_events(events),
         NodeRequest::LatencyDoctor => statistics.doctor(),
-        NodeRequest::HotKeys(question) => statistics.hot_keys.answer(*question, processor_seconds),
+        NodeRequest::HotKeys(query) => statistics.hot_keys.answer(*query, processor_seconds),
         NodeRequest::MemoryStats => memory_stats(shared),
         NodeRequest::MemoryDoctor => memory_doctor(shared),
-        NodeRequest::Publish(_) => pubsub::answer(shared, question),
+        NodeRequest::Publish(_) => pubsub::answer(shared, request),
         NodeRequest::Track(tracking) => track(shared, client, tracking.as_ref(), false),
         NodeRequest::TrackAhead(tracking) => track(shared, client, Some(tracking), true),
         NodeRequest::EndFormerTracking => {
@@ -156,7 +156,7 @@ pub fn answer(shared: &Shared, client: &Arc<ConnectedClient>, question: &NodeReq
         }
         NodeRequest::Founders => members::founders(shared),
         NodeRequest::ConfirmMove => members::confirm_move(shared),
-        question => describe(shared, question).unwrap_or_else(|| {
+        request => describe(shared, request).unwrap_or_else(|| {
             debug_assert!(false, "the connection answers this itself");
             Reply::Integer(0)
         }),
@@ -165,22 +165,22 @@ pub fn answer(shared: &Shared, client: &Arc<ConnectedClient>, question: &NodeReq
 
 /// Answers a request that a script may make too, because it changes nothing and concerns no client.
 /// `None` for all other requests.
-pub fn describe(shared: &Shared, question: &NodeRequest) -> Option<Reply> {
-    Some(match question {
+pub fn describe(shared: &Shared, request: &NodeRequest) -> Option<Reply> {
+    Some(match request {
         NodeRequest::Info { sections, database } => {
             Reply::Verbatim(info(shared, sections, *database))
         }
         NodeRequest::Leader => Reply::leader(leader(shared)),
         NodeRequest::LastSave => Reply::Integer(shared.saves.status().saved_at.cast_signed()),
         NodeRequest::Nodes => nodes(shared),
-        NodeRequest::Shard(question) => shard::answer(shared, *question),
+        NodeRequest::Shard(query) => shard::answer(shared, *query),
         NodeRequest::KeysInSlot { database, slot, listed } => {
             keys_in_slot(shared, *database, *slot, *listed)
         }
         NodeRequest::Time => Reply::time(Duration::from_micros(wall_micros())),
         NodeRequest::ActiveChannels { .. }
         | NodeRequest::Listeners { .. }
-        | NodeRequest::Patterns => pubsub::answer(shared, question),
+        | NodeRequest::Patterns => pubsub::answer(shared, request),
         _ => return None,
     })
 }

@@ -17,14 +17,14 @@ use crate::state::pubsub;
 use crate::state::shared::Shared;
 
 /// Answers a subcommand of SENTINEL.
-pub fn answer(shared: &Shared, client: &ConnectedClient, question: SentinelQuery) -> Reply {
+pub fn answer(shared: &Shared, client: &ConnectedClient, query: SentinelQuery) -> Reply {
     // Announce first, so that a master which a client was told is never replaced without an event,
     // however briefly it has led.
     let status = announce_master(shared);
-    if question.chooses_node() {
+    if query.chooses_node() {
         pubsub::note_sentinel_host(shared, client.address.ip(), status.term);
     }
-    client_view(shared, client, &status).answer(question)
+    client_view(shared, client, &status).answer(query)
 }
 
 /// INFO at `--sentinel-port`.

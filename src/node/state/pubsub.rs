@@ -65,8 +65,8 @@ pub fn show(shared: &Shared, address: Option<&str>, lines: &[MonitorLine]) {
 }
 
 /// Answers PUBLISH and PUBSUB.
-pub fn answer(shared: &Shared, question: &NodeRequest) -> Reply {
-    match (question, SubscribersQuery::of(question)) {
+pub fn answer(shared: &Shared, request: &NodeRequest) -> Reply {
+    match (request, SubscribersQuery::of(request)) {
         (NodeRequest::Publish(publication), _) => {
             Reply::Integer(publish(shared, publication) as i64)
         }

@@ -212,12 +212,12 @@ impl ScriptNode for ScriptHost {
         self.shared.scripts.is_killed() || self.shared.stop.is_set()
     }
 
-    fn answer(&self, question: &NodeRequest) -> Option<Reply> {
-        match question {
+    fn answer(&self, request: &NodeRequest) -> Option<Reply> {
+        match request {
             NodeRequest::Publish(publication) => {
                 Some(self.shared.pubsub.count_listeners(publication))
             }
-            question => server_commands::describe(&self.shared, question),
+            request => server_commands::describe(&self.shared, request),
         }
     }
 

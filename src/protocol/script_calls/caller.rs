@@ -40,7 +40,7 @@ pub trait CallTarget {
     fn show_expiries(&mut self, outcome: &Outcome) -> Result<(), Stopped>;
 
     /// Answers a request to the node. `None` if a script may not make the request.
-    fn answer(&mut self, question: &NodeRequest) -> Result<Option<Reply>, Stopped>;
+    fn answer(&mut self, request: &NodeRequest) -> Result<Option<Reply>, Stopped>;
 }
 
 /// The kinds of commands that the running script may call.
@@ -280,8 +280,8 @@ impl ScriptConn {
         };
         Ok(match response {
             Ok(HandlerResponse::Now(reply, _)) | Err(reply) => reply,
-            Ok(HandlerResponse::Submit(question, _)) => {
-                target.answer(&question)?.unwrap_or(Reply::error(NOT_ALLOWED))
+            Ok(HandlerResponse::Submit(request, _)) => {
+                target.answer(&request)?.unwrap_or(Reply::error(NOT_ALLOWED))
             }
         })
     }

@@ -1,5 +1,5 @@
 //! Operators demote and promote members, and take them out of leadership: at random while faults
-//! strike, and in calm until each member has its [`Duty`](crate::state::Duty).
+//! strike, and in calm until each member has its [`Duty`](crate::state::node::Duty).
 
 use nodesync_base::types::MemberChange;
 

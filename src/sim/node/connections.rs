@@ -187,9 +187,9 @@ impl StoreReads for RecordingView<'_> {
 }
 
 impl NodeCommands for RecordingView<'_> {
-    /// No client asks another question: an error would show up as an unexpected reply.
-    fn answer(&self, _: &Profile, question: &NodeRequest) -> Reply {
-        let publication = match question {
+    /// No client makes another request: an error would show up as an unexpected reply.
+    fn answer(&self, _: &Profile, request: &NodeRequest) -> Reply {
+        let publication = match request {
             NodeRequest::Publish(publication) => publication,
             // The connection itself writes a change of the eviction policies to the log.
             NodeRequest::Configure(_) => return Reply::OK,
@@ -202,7 +202,7 @@ impl NodeCommands for RecordingView<'_> {
                 let index = self.process.writer.applied().index.cast_signed();
                 return Reply::Array(vec![Reply::Integer(index), Reply::Integer(0)]);
             }
-            _ => return Reply::Error(format!("{question:?}").into()),
+            _ => return Reply::Error(format!("{request:?}").into()),
         };
         self.talk.borrow_mut().push(Talk::Publish(publication.clone()));
         self.process.own_messages.borrow_mut().push(publication.clone());

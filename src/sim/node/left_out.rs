@@ -2,7 +2,7 @@
 //!
 //! No run can find a bug in the server's code for these jobs; only tests with real threads can. The
 //! simulated jobs are in `connections`. Two of them are partial: `answer` knows only PUBLISH and an
-//! empty full copy, and fails the run for any other question. `listen` has no waiting messages to
+//! empty full copy, and fails the run for any other request. `listen` has no waiting messages to
 //! pass on, because `clients/pubsub.rs` delivers each at once.
 
 use std::sync::Arc;

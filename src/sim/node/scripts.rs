@@ -124,12 +124,12 @@ impl ScriptNode for Moment {
         if self.suspends_early { 0 } else { RUNS_BEFORE_SUSPENSION }
     }
 
-    fn answer(&self, question: &NodeRequest) -> Option<Reply> {
-        if matches!(question, NodeRequest::Time) {
+    fn answer(&self, request: &NodeRequest) -> Option<Reply> {
+        if matches!(request, NodeRequest::Time) {
             self.interpreter.has_crashed.set(true);
         }
         // Only the number of subscribers: the message itself travels in the log.
-        matches!(question, NodeRequest::Publish(_)).then_some(Reply::Integer(0))
+        matches!(request, NodeRequest::Publish(_)).then_some(Reply::Integer(0))
     }
 }
 

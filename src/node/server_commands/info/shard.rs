@@ -14,7 +14,7 @@ use super::{address, leader};
 use crate::state::shared::Shared;
 
 /// Answers a subcommand of CLUSTER that describes the topology.
-pub fn answer(shared: &Shared, question: ShardQuery) -> Reply {
+pub fn answer(shared: &Shared, query: ShardQuery) -> Reply {
     if !shared.config.cluster_enabled {
         return Reply::error("ERR This instance has cluster support disabled");
     }
@@ -32,7 +32,7 @@ pub fn answer(shared: &Shared, question: ShardQuery) -> Reply {
         }
     };
     let (cluster, shards) = (shared.config.cluster.clone(), groups.iter().map(shard).collect());
-    Topology { cluster, own_group: own.number, own: shared.id, shards }.answer(question)
+    Topology { cluster, own_group: own.number, own: shared.id, shards }.answer(query)
 }
 
 /// The condition of a node that is not heard.
