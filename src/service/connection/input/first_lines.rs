@@ -1,16 +1,17 @@
-//! Detects who sends the first lines of a connection: a person, a script, or `redis-cli --pipe`.
+//! Detects the protocol of a connection that begins with plain text.
 //!
-//! A person or a script uses the line protocol. The plain commands of `redis-cli --pipe` must mean
-//! what they mean in Redis: `SET a "b c" EX 9`. Both begin alike, and the first reply must already
-//! have the right form. Only the end mark of `redis-cli --pipe`, an ECHO in RESP, tells them apart.
+//! A person or a script uses NodeSync's *line protocol*, in which the value of a SET is the rest of
+//! the line. But `redis-cli --pipe` sends Redis's inline commands, with quotes and options: `SET a
+//! "b c" EX 9`. Both begin alike, and the first reply must already have the right form. Only the
+//! *end mark* tells them apart: an ECHO in RESP that `redis-cli --pipe` sends last.
 //!
-//! So if a connection begins with a write, the node reads ahead before it answers. With the end
-//! mark, the lines are Redis's inline commands. If the input ends without it, they are the line
-//! protocol. So they are if the client pauses, because it may wait for its replies.
+//! So if a connection begins with a write, the node reads ahead before it answers. The end mark
+//! means inline commands. The end of the input means the line protocol. A pause also means the line
+//! protocol, because the client may be waiting for its replies.
 //!
-//! A slow source pauses too, and the line protocol would store its quotes and options as values. So
-//! the node goes on reading ahead if the lines [look like a load](Load). At its bounds,
-//! [`READ_AHEAD_BYTES_MAX`] and [`READ_AHEAD_MAX`], it takes a load for Redis's commands.
+//! A slow source of `redis-cli --pipe` pauses too, and the line protocol would store its quotes and
+//! options as values. So the node goes on reading if the lines look like a [`BulkLoad`]. At the
+//! limits [`READ_AHEAD_BYTES_MAX`] and [`READ_AHEAD_MAX`], a bulk load counts as inline commands.
 
 use std::time::Duration;
 
@@ -31,32 +32,32 @@ const READ_AHEAD_MAX: Duration = Duration::from_secs(10);
 /// microseconds after the last line.
 const GRACE_PERIOD: Duration = Duration::from_millis(20);
 
-/// The time that each line adds. A file earns enough to outlast a busy processor or a slow network.
-/// A client that types, or that sends a line now and then, earns next to nothing.
+/// The time that each line adds to the grace period. A file earns enough to outlast a busy
+/// processor or a slow network. A client that sends a line now and then earns next to nothing.
 const GRACE_PER_LINE: Duration = Duration::from_millis(2);
 
-/// The shortest wait for more bytes. It finds those that came while the node was busy.
+/// The shortest wait for more bytes. It finds the bytes that arrived while the node was busy.
 const PAUSE_MIN: Duration = Duration::from_millis(1);
 
-/// The longest wait for more bytes. It is below the shortest time-out of `nc -w`.
+/// The longest wait for more bytes. It is below the shortest time-out of netcat (`nc -w 1`).
 const PAUSE_MAX: Duration = Duration::from_millis(500);
 
 /// A program writes whole pages into a pipe, so it does not pause before this many bytes.
 const LOAD_BYTES_MIN: usize = 4 << 10;
 
-/// The bytes at the start of the input whose lines are parsed for [`Load`].
+/// The number of bytes at the start of the input that are parsed to recognize a [`BulkLoad`].
 const SAMPLE_BYTES: usize = 64 << 10;
 
 /// The bytes that `redis-cli --pipe` sends after its input. A random text of 20 bytes follows.
 const END_MARK: &[u8] = b"\r\n*2\r\n$4\r\nECHO\r\n$20\r\n";
 
-/// The sender of the first bytes of a connection.
+/// The protocol that the first bytes of a connection show.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Speaker {
-    /// A person or a script with the line protocol.
-    Lines,
-    /// A client of Redis.
-    Redis,
+pub(crate) enum Detection {
+    /// The line protocol of a person or a script.
+    LineProtocol,
+    /// Redis's inline commands.
+    Inline,
     /// The first line is not complete.
     Incomplete,
     /// Not known yet: wait this long for more bytes, then ask again.
@@ -65,19 +66,19 @@ pub(crate) enum Speaker {
 
 /// Many lines, all of which Redis would accept.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Load {
-    /// A user of the line protocol may have written them too.
+enum BulkLoad {
+    /// The lines would also make sense in the line protocol.
     Plain,
     /// A SET has options, such as `EX 60`. The line protocol knows none.
     WithOptions,
 }
 
-/// The search for the end mark. It looks at each byte once, however many reads bring them.
+/// The search for the end mark. It looks at each byte once, however many reads bring the bytes.
 #[derive(Debug, Default)]
-pub(crate) struct FirstLines {
+pub(crate) struct ProtocolDetector {
     /// The number of bytes that were searched.
     searched: usize,
-    /// The number of complete lines in them.
+    /// The number of complete lines in those bytes.
     lines: usize,
     /// The time at which the first line was complete.
     since: UnixTime,
@@ -85,29 +86,31 @@ pub(crate) struct FirstLines {
     pub is_cut_short: bool,
 }
 
-impl FirstLines {
-    /// Detects the sender by all bytes so far.
-    pub(crate) fn speaker(&mut self, bytes: &[u8], state: &ConnState) -> Speaker {
+impl ProtocolDetector {
+    /// Detects the protocol. `bytes` are all bytes that the connection has received.
+    pub(super) fn detect(&mut self, bytes: &[u8], state: &ConnState) -> Detection {
         let line_bytes_max = state.server_info.limits.line_bytes_max;
         let from = std::mem::replace(&mut self.searched, bytes.len());
         if self.lines == 0 {
             match memchr(b'\n', &bytes[from..]) {
-                // The line protocol refuses it.
-                None if bytes.len() >= line_bytes_max => return Speaker::Lines,
-                None => return Speaker::Incomplete,
-                Some(end) if !begins_a_load(&bytes[..from + end]) => return Speaker::Lines,
+                // The line is too long, and the line protocol will refuse it.
+                None if bytes.len() >= line_bytes_max => return Detection::LineProtocol,
+                None => return Detection::Incomplete,
+                Some(end) if !begins_a_load(&bytes[..from + end]) => {
+                    return Detection::LineProtocol;
+                }
                 Some(_) => self.since = state.node.clock,
             }
         }
-        // The mark may have begun in the read before.
+        // The mark may have begun in the previous read.
         if memmem::find(&bytes[from.saturating_sub(END_MARK.len())..], END_MARK).is_some() {
-            return Speaker::Redis;
+            return Detection::Inline;
         }
         self.lines += memchr_iter(b'\n', &bytes[from..]).count();
         let has_paused = from == bytes.len();
         // Before AUTH a client must not fill the node's memory, and its writes are refused anyway.
         if !state.profile.is_authenticated && (has_paused || bytes.len() >= line_bytes_max) {
-            return Speaker::Lines;
+            return Detection::LineProtocol;
         }
         // A client that waits for a reply has ended its line.
         let is_within_line = !bytes.ends_with(b"\n");
@@ -116,25 +119,25 @@ impl FirstLines {
         let is_overdue = waited >= READ_AHEAD_MAX;
         if has_paused || is_long || is_overdue {
             let is_load = match load_of(bytes) {
-                Some(Load::WithOptions) => true,
-                Some(Load::Plain) => !self.is_cut_short && (is_within_line || is_long),
+                Some(BulkLoad::WithOptions) => true,
+                Some(BulkLoad::Plain) => !self.is_cut_short && (is_within_line || is_long),
                 None => false,
             };
             if !is_load {
-                return Speaker::Lines;
+                return Detection::LineProtocol;
             }
             let is_at_bound = is_long || is_overdue || self.is_cut_short;
-            return if is_at_bound { Speaker::Redis } else { Speaker::Unclear(PAUSE_MAX) };
+            return if is_at_bound { Detection::Inline } else { Detection::Unclear(PAUSE_MAX) };
         }
         if is_within_line {
-            return Speaker::Unclear(PAUSE_MAX);
+            return Detection::Unclear(PAUSE_MAX);
         }
         let earned = GRACE_PERIOD + GRACE_PER_LINE * u32::try_from(self.lines).unwrap_or(u32::MAX);
-        Speaker::Unclear(earned.saturating_sub(waited).clamp(PAUSE_MIN, PAUSE_MAX))
+        Detection::Unclear(earned.saturating_sub(waited).clamp(PAUSE_MIN, PAUSE_MAX))
     }
 
-    /// The length to which the receive buffer may have to grow while the sender is not known.
-    pub(crate) fn needed(&self) -> usize {
+    /// The length to which the receive buffer may have to grow while the protocol is undecided.
+    pub(super) fn needed(&self) -> usize {
         if self.lines > 0 { READ_AHEAD_BYTES_MAX } else { 0 }
     }
 }
@@ -146,14 +149,14 @@ fn begins_a_load(line: &[u8]) -> bool {
     name.and_then(command::find).is_some_and(is_first)
 }
 
-/// The kind of load that the first complete lines are, if they are one. A value of several words
-/// without quotes is valid only in the line protocol: for Redis it has too many arguments.
-fn load_of(bytes: &[u8]) -> Option<Load> {
+/// The kind of bulk load that the first complete lines form, if any. A value of several words
+/// without quotes rules a load out: for Redis, such a command has too many arguments.
+fn load_of(bytes: &[u8]) -> Option<BulkLoad> {
     if bytes.len() < LOAD_BYTES_MIN {
         return None;
     }
     let sample = &bytes[..bytes.len().min(SAMPLE_BYTES)];
-    let mut load = Load::Plain;
+    let mut load = BulkLoad::Plain;
     let mut spans = Vec::new();
     for line in sample[..memrchr(b'\n', sample)?].split(|byte| *byte == b'\n') {
         let mut line = line.to_vec();
@@ -166,7 +169,7 @@ fn load_of(bytes: &[u8]) -> Option<Load> {
             parse(args).ok()?;
         }
         if spec.name == "set" && spans.len() > 3 {
-            load = Load::WithOptions;
+            load = BulkLoad::WithOptions;
         }
     }
     Some(load)
@@ -185,7 +188,7 @@ mod tests {
 
     /// A new connection.
     struct Client {
-        first_lines: FirstLines,
+        first_lines: ProtocolDetector,
         bytes: Vec<u8>,
         state: ConnState,
     }
@@ -197,29 +200,29 @@ mod tests {
 
         fn of(server_info: ServerInfo) -> Client {
             let state = ConnState::new(1, Arc::new(server_info));
-            Client { first_lines: FirstLines::default(), bytes: Vec::new(), state }
+            Client { first_lines: ProtocolDetector::default(), bytes: Vec::new(), state }
         }
 
-        /// Sends more bytes, `after_ms` after the ones before.
-        fn send(&mut self, after_ms: u64, text: &str) -> Speaker {
+        /// Sends more bytes, `after_ms` after the previous bytes.
+        fn send(&mut self, after_ms: u64, text: &str) -> Detection {
             self.state.node.clock.0 += after_ms;
             self.bytes.extend_from_slice(text.as_bytes());
-            self.first_lines.speaker(&self.bytes, &self.state)
+            self.first_lines.detect(&self.bytes, &self.state)
         }
     }
 
-    fn waits(millis: u64) -> Speaker {
-        Speaker::Unclear(Duration::from_millis(millis))
+    fn waits(millis: u64) -> Detection {
+        Detection::Unclear(Duration::from_millis(millis))
     }
 
     #[test]
     fn only_a_write_waits_for_more() {
         for (text, expected) in [
-            ("GET k\n", Speaker::Lines),
-            ("PING\r\n", Speaker::Lines),
-            ("nonsense\n", Speaker::Lines),
-            ("POST / HTTP/1.1\r\n", Speaker::Lines),
-            ("SET k", Speaker::Incomplete),
+            ("GET k\n", Detection::LineProtocol),
+            ("PING\r\n", Detection::LineProtocol),
+            ("nonsense\n", Detection::LineProtocol),
+            ("POST / HTTP/1.1\r\n", Detection::LineProtocol),
+            ("SET k", Detection::Incomplete),
             ("SET k v\n", waits(22)),
             ("select 0\r\nset k v\r\n", waits(24)),
         ] {
@@ -233,8 +236,8 @@ mod tests {
         for cut in 1..text.len() - 22 {
             let mut client = Client::new();
             let first = client.send(0, &text[..cut]);
-            assert!(matches!(first, Speaker::Incomplete | Speaker::Unclear(_)), "{cut}");
-            assert_eq!(client.send(0, &text[cut..]), Speaker::Redis, "{cut}");
+            assert!(matches!(first, Detection::Incomplete | Detection::Unclear(_)), "{cut}");
+            assert_eq!(client.send(0, &text[cut..]), Detection::Inline, "{cut}");
         }
     }
 
@@ -242,10 +245,10 @@ mod tests {
     fn the_end_mark_decides_and_the_length_does_not() {
         let long_line = format!("SET a {}\n", "v".repeat(9_000));
         for text in ["SET a 1\n".repeat(50), "SET a 1\n".repeat(50_000), long_line] {
-            for (next, expected) in [("", Speaker::Lines), (MARK, Speaker::Redis)] {
+            for (next, expected) in [("", Detection::LineProtocol), (MARK, Detection::Inline)] {
                 let mut client = Client::new();
                 client.send(0, &text[..text.len() / 2]);
-                assert!(matches!(client.send(0, &text[text.len() / 2..]), Speaker::Unclear(_)));
+                assert!(matches!(client.send(0, &text[text.len() / 2..]), Detection::Unclear(_)));
                 assert_eq!(client.send(0, next), expected, "{} bytes", text.len());
             }
         }
@@ -265,11 +268,11 @@ mod tests {
     fn a_load_may_pause_where_no_client_of_the_line_protocol_would() {
         let many = |line: &str| line.repeat(600);
         for (text, after_pause, at_bound) in [
-            (many("SET a \"b c\" EX 9\n"), waits(500), Speaker::Redis),
-            (many("SET a 1\n") + "SET", waits(500), Speaker::Redis),
-            (many("SET a \"b c\"\n"), Speaker::Lines, Speaker::Lines),
-            (many("SET a b c d\n") + "SET", Speaker::Lines, Speaker::Lines),
-            ("SET a b EX 9\n".into(), Speaker::Lines, Speaker::Lines),
+            (many("SET a \"b c\" EX 9\n"), waits(500), Detection::Inline),
+            (many("SET a 1\n") + "SET", waits(500), Detection::Inline),
+            (many("SET a \"b c\"\n"), Detection::LineProtocol, Detection::LineProtocol),
+            (many("SET a b c d\n") + "SET", Detection::LineProtocol, Detection::LineProtocol),
+            ("SET a b EX 9\n".into(), Detection::LineProtocol, Detection::LineProtocol),
         ] {
             let mut client = Client::new();
             client.send(0, &text);
@@ -281,7 +284,7 @@ mod tests {
     fn reading_ahead_ends_at_its_bounds() {
         let lines = "SET a 1\n".repeat(1_000);
         let mut endless = Client::new();
-        let seconds = (0..100).position(|_| endless.send(1_000, &lines) == Speaker::Lines);
+        let seconds = (0..100).position(|_| endless.send(1_000, &lines) == Detection::LineProtocol);
         assert_eq!(seconds, Some(10));
 
         let mut long = Client::new();
@@ -289,13 +292,14 @@ mod tests {
         // These bytes count as searched, which saves the test the time for it.
         long.bytes = vec![0; READ_AHEAD_BYTES_MAX - 2];
         long.first_lines.searched = long.bytes.len();
-        assert_eq!([long.send(0, "v"), long.send(0, "v")], [waits(500), Speaker::Lines]);
+        assert_eq!([long.send(0, "v"), long.send(0, "v")], [waits(500), Detection::LineProtocol]);
         long.bytes[..SAMPLE_BYTES].copy_from_slice("SET a 1\n".repeat(SAMPLE_BYTES / 8).as_bytes());
-        assert_eq!(long.send(0, "\n"), Speaker::Redis);
+        assert_eq!(long.send(0, "\n"), Detection::Inline);
 
         let password = Some(Password::new(b"secret"));
-        let mut stranger = Client::of(ServerInfo { password, ..ServerInfo::new(NodeId(1), "1") });
-        assert_eq!(stranger.send(0, &lines.repeat(9)), Speaker::Lines);
-        assert_eq!(Client::new().send(0, &"a".repeat(64 << 10)), Speaker::Lines);
+        let mut unauthenticated =
+            Client::of(ServerInfo { password, ..ServerInfo::new(NodeId(1), "1") });
+        assert_eq!(unauthenticated.send(0, &lines.repeat(9)), Detection::LineProtocol);
+        assert_eq!(Client::new().send(0, &"a".repeat(64 << 10)), Detection::LineProtocol);
     }
 }

@@ -1,4 +1,7 @@
-//! Cuts the bytes of a connection into requests, in whichever protocol the client speaks.
+//! A socket delivers bytes in arbitrary pieces, and a client may speak RESP, Redis's inline
+//! commands, or NodeSync's *line protocol* (plain text for people and scripts). This module buffers
+//! the bytes, detects the protocol from the first of them, and *frames* one request at a time: it
+//! finds the request's end and its words, without copying them.
 
 mod first_lines;
 
@@ -13,7 +16,7 @@ use nodesync_protocol::framing::input::{IDLE_BYTES, InputBuffer, KEEP_BYTES};
 use nodesync_protocol::framing::line::{BadLine, LineParser};
 use nodesync_protocol::framing::resp::{BadRequest, DiscardedRequest, Parser, TooLong};
 
-use self::first_lines::{FirstLines, Speaker};
+use self::first_lines::{Detection, ProtocolDetector};
 
 /// The received bytes, and the state of their parsers.
 ///
@@ -27,8 +30,8 @@ pub(crate) struct RequestReader {
     parser: Parser,
     inline: InlineParser,
     lines: LineParser,
-    first_lines: FirstLines,
-    /// How long to wait for more of the first lines, while their sender is not known.
+    first_lines: ProtocolDetector,
+    /// How long to wait for more lines, while the protocol is still undecided.
     awaits_lines: Option<Duration>,
     /// The rest of a refused request, and the reply to it.
     refused: Option<(DiscardedRequest, Reply)>,
@@ -39,9 +42,10 @@ pub(crate) struct RequestReader {
 pub(crate) enum BadFrame {
     /// The connection ends after this reply, if there is one.
     Last(Option<Reply>),
-    /// The request has this word, which is too long. The connection continues after it.
+    /// This word of the request is too long. The connection continues after the request.
     TooLong(TooLong),
-    /// A line of this length has unbalanced quotes. A person has mistyped, and goes on.
+    /// A line of this length has unbalanced quotes. The connection continues: a person has
+    /// mistyped.
     Unbalanced(usize),
 }
 
@@ -63,13 +67,13 @@ impl RequestReader {
         })
     }
 
-    /// Adds the first `len` bytes of that space.
+    /// Adds the first `len` bytes of [`RequestReader::space`] to the input.
     #[inline]
     pub fn filled(&mut self, len: usize) {
         self.input.filled(len);
     }
 
-    /// Ends the input with the line feed that its last line lacks. False without memory for it.
+    /// Ends the input with the line feed that its last line lacks. False if there is no memory.
     pub fn end_last_line(&mut self) -> bool {
         let Some(end) = self.input.space(0).first_mut() else { return false };
         *end = b'\n';
@@ -107,11 +111,11 @@ impl RequestReader {
                 [] => return Ok(None),
                 [b'\r' | b'\n', ..] => return Ok(Some(1)),
                 [b'*', ..] => state.set_protocol(Protocol::Resp2),
-                _ => match self.first_lines.speaker(unread, state) {
-                    Speaker::Lines => state.set_protocol(Protocol::Line),
-                    Speaker::Redis => state.set_protocol(Protocol::Resp2),
-                    Speaker::Incomplete => return Ok(None),
-                    Speaker::Unclear(pause) => {
+                _ => match self.first_lines.detect(unread, state) {
+                    Detection::LineProtocol => state.set_protocol(Protocol::Line),
+                    Detection::Inline => state.set_protocol(Protocol::Resp2),
+                    Detection::Incomplete => return Ok(None),
+                    Detection::Unclear(pause) => {
                         self.awaits_lines = Some(pause);
                         return Ok(None);
                     }
@@ -147,7 +151,7 @@ impl RequestReader {
         self.awaits_lines.take()
     }
 
-    /// Lets the lines so far decide the protocol.
+    /// Lets the lines received so far decide the protocol, because memory is short.
     pub fn stop_reading_ahead(&mut self) {
         self.first_lines.is_cut_short = true;
     }
@@ -163,23 +167,23 @@ impl RequestReader {
         self.words.len()
     }
 
-    /// True if that request is a line that ends with CRLF.
+    /// True if the first request is a line that ends with CRLF.
     #[inline]
     pub fn has_return(&self) -> bool {
         self.lines.has_return
     }
 
-    /// The length that an incomplete RESP request has at least, by its headers so far.
+    /// The minimum length of an incomplete RESP request, according to its headers so far.
     pub fn announced_len(&self) -> usize {
         self.parser.needed()
     }
 
-    /// An estimate of its whole length.
+    /// An estimate of the incomplete request's whole length.
     pub fn expected_len(&self) -> usize {
         self.parser.expected(self.words.len())
     }
 
-    /// Its parsed length, and the rest that a refusal must skip.
+    /// The parsed length of the incomplete request, and the rest that a refusal must skip.
     pub fn rest(&self) -> Option<(usize, DiscardedRequest)> {
         self.parser.rest()
     }
@@ -216,8 +220,8 @@ impl RequestReader {
         self.refused.is_some()
     }
 
-    /// Skips the bytes of that request so far, and returns its reply at its end. After an error
-    /// the connection must close.
+    /// Skips the received bytes of the refused request, and returns the reply after its last byte.
+    /// After an error the connection must close.
     pub fn skip_refused(&mut self) -> Result<Option<Reply>, Reply> {
         let (mut rest, reply) = self.refused.take().expect("a request is refused");
         let len = rest.poll(self.input.unread()).map_err(broken)?;
@@ -229,13 +233,13 @@ impl RequestReader {
         Ok(None)
     }
 
-    /// Its memory.
+    /// The memory of the buffer and of the list of words.
     #[inline]
     pub fn own_bytes(&self) -> usize {
         self.input.capacity() + self.words.capacity() * size_of::<Span>()
     }
 
-    /// The untouched rest of a reserved block.
+    /// The reserved capacity of the buffer that no byte has touched yet.
     pub fn untouched_bytes(&self) -> usize {
         self.input.untouched_bytes()
     }

@@ -1,11 +1,11 @@
-//! A pipeline would need one round trip for each run if the connection parsed nothing while its
-//! oldest run waits. So it parses ahead, and launches *early* runs for `lookahead` to send. This
-//! file decides how far that may go.
+//! If a connection parsed nothing while its oldest run (batch of commands) waits, a pipeline would
+//! need one round trip for each run. So the connection parses ahead and launches *early* runs,
+//! which `lookahead` sends. This file parses those runs, and limits their number and memory.
 
 use nodesync_base::clock::Now;
 use nodesync_protocol::{ConnState, NodeRequest, Profile, Reply};
 
-use super::Taken;
+use super::RequestStatus;
 use crate::connection::Connection;
 use crate::connection::runs::RunQueue;
 use crate::connection::runs::phase::Phase;
@@ -14,8 +14,8 @@ use crate::connection::runs::run::Run;
 /// The most runs after the oldest one. Each transaction with a script is a run.
 const RUNS_MAX: usize = 255;
 
-/// No further run begins once the runs hold this much memory. It counts for `--max-client-memory`,
-/// and batches of this size gain little from overlapping.
+/// No further run begins once the runs hold this much memory. The memory counts against
+/// `--max-client-memory`, and batches of this size gain little from overlapping.
 const RUN_BYTES_MAX: usize = 512 << 10;
 
 /// A longer request or transaction is read only after all replies, because it may need working
@@ -23,9 +23,11 @@ const RUN_BYTES_MAX: usize = 512 << 10;
 const UNREAD_BYTES_MAX: usize = 64 << 10;
 
 impl Connection {
-    /// Parses the next run while the oldest run waits, and launches it. Or it passes a CLIENT
-    /// TRACKING before that run to the node, by `answer`. False if it has done neither, because the
-    /// next request is incomplete or a barrier, or because too much is in flight.
+    /// Parses and launches the next run while the oldest run waits.
+    ///
+    /// If a CLIENT TRACKING comes first, `answer` passes that request to the node instead. Returns
+    /// false if neither has happened: the next request is incomplete or a barrier, or too much is
+    /// in flight.
     pub(crate) fn launch_early(
         &mut self,
         now: Now,
@@ -40,18 +42,18 @@ impl Connection {
         }
         self.save_requests();
         self.runs.enter_newest(&mut self.state.calls);
-        let mut taken = Taken::Done;
-        while !self.reader.is_empty() && matches!(taken, Taken::Done) {
+        let mut taken = RequestStatus::Done;
+        while !self.reader.is_empty() && matches!(taken, RequestStatus::Done) {
             taken = self.take_request();
         }
-        // The next run needs the estimate for the last command too.
+        // Add the last command to the estimate of the replies, which the next run needs.
         self.runs.expects_long_replies();
 
-        let is_launched = !matches!(taken, Taken::Ask(_))
+        let is_launched = !matches!(taken, RequestStatus::Ask(_))
             && launch_newest(&mut self.runs, !self.reader.is_empty(), now, &self.state);
         self.save_requests();
         self.runs.return_to_oldest(&mut self.state.calls);
-        let Taken::Ask(tracking) = taken else { return is_launched };
+        let RequestStatus::Ask(tracking) = taken else { return is_launched };
         let reply = answer(self.profile(), &tracking);
         self.finish_tracking(tracking, reply);
         true
@@ -72,7 +74,7 @@ impl Connection {
         let is_first_of_chain = matches!(oldest.phase, Phase::Launched)
             && oldest.needs_majority()
             && !oldest.is_barrier();
-        // A client that does not read its replies must come to rest, where it can be closed.
+        // A client that does not read its replies must become idle, so that it can be closed.
         let writer = self.responder.writer();
         let is_reading = !writer.has_unread() && !writer.is_full();
         // A long request or transaction does not overlap with others.
@@ -88,9 +90,9 @@ impl Connection {
     }
 }
 
-/// Launches the newest run. False if it has to wait until it is the oldest.
+/// Launches the newest run. False if that run must wait until it is the oldest.
 fn launch_newest(runs: &mut RunQueue, has_input: bool, now: Now, state: &ConnState) -> bool {
-    // Messages alone stay out of the log, unless they hold up a request that cannot join them.
+    // A run with nothing but PUBLISH stays out of the log, unless a request waits after the run.
     let holds_up = runs.current().has_only_messages() && has_input;
     // A scan cannot go through the log before a write, and must not see that write.
     let may_launch = (runs.current().needs_majority() || holds_up)

@@ -1,4 +1,7 @@
-//! The part of a session that counts its commands, see `calls`.
+//! INFO commandstats, SLOWLOG, COMMANDLOG, HOTKEYS and MONITOR need a record of each command, but
+//! that must cost a pipeline little. So the connection only counts each call, and takes one time
+//! for a whole run (batch of commands). Once the run is answered, it is *settled*: its calls get
+//! that time, and its requests are parsed again if a log needs their words.
 
 use std::time::Duration;
 
@@ -20,7 +23,7 @@ use crate::node_view::NodeView;
 const COPIED_BYTES_MAX: usize = 4 << 20;
 
 impl Connection {
-    /// Adds the time since the launch, or since the previous call, to the commands under way.
+    /// Adds the time since the launch, or since the previous call, to the unsettled commands.
     pub(crate) fn note_time(&mut self, view: &impl NodeView) {
         let now = view.now();
         self.add_time(now.since(self.launched));
@@ -28,7 +31,7 @@ impl Connection {
         self.launched = now;
     }
 
-    /// Adds this time to the commands under way.
+    /// Adds `took` to the time of the unsettled commands, and settles them if they are answered.
     pub(crate) fn add_time(&mut self, took: Duration) {
         self.state.calls.note_time(took);
         self.settle();
@@ -40,7 +43,7 @@ impl Connection {
         self.state.forget_answered();
     }
 
-    /// Copies the requests of the run out of the receive buffer, before other bytes follow them.
+    /// Copies the run's requests out of the receive buffer, before further bytes are consumed.
     #[inline]
     pub(crate) fn save_requests(&mut self) {
         if let bytes @ 1..=COPIED_BYTES_MAX = self.state.calls.take_bytes() {
@@ -49,14 +52,14 @@ impl Connection {
         }
     }
 
-    /// Counts the commands under way once all of them are answered.
+    /// Counts the commands of the oldest run, if all of them are answered.
     #[inline]
     pub(crate) fn settle(&mut self) {
         let is_waiting = !self.is_idle() || self.state.pause.is_some();
         if is_waiting || !self.runs.current().is_empty() || self.responder.has_question() {
             return;
         }
-        // SLOWLOG finds the client of an execution only if that has ended.
+        // SLOWLOG can match an execution with its client only after the execution has ended.
         if self.responder.writer().awaits_long_read() {
             return;
         }
@@ -77,9 +80,10 @@ impl Connection {
         }
     }
 
-    /// Records a call, or a refused request. It also ends the effect of CLIENT CACHING, unless the
-    /// command is queued in a transaction.
-    pub(crate) fn note_call(&mut self, spec: Option<&'static CommandSpec>) {
+    /// Records the first request in the input as a call, or as refused if `spec` is `None`.
+    ///
+    /// Also ends the effect of CLIENT CACHING, unless the command is queued in a transaction.
+    pub(super) fn note_call(&mut self, spec: Option<&'static CommandSpec>) {
         match spec {
             Some(spec) => {
                 let is_line = self.state.profile.protocol == Protocol::Line;
@@ -98,13 +102,13 @@ impl Connection {
         self.state.calls.run.ends_in_multi = self.transaction.is_open();
         if !self.transaction.is_open() {
             self.state.caching.has_caching_call &=
-                spec.is_some_and(|it| it.name.starts_with("client|"));
+                spec.is_some_and(|spec| spec.name.starts_with("client|"));
         }
     }
 }
 
-/// Reads the requests of the run again, for HOTKEYS and at most `slow` entries of SLOWLOG. The
-/// last `bytes` of them are in the receive buffer.
+/// Parses the run's requests again, for HOTKEYS, COMMANDLOG and at most `slow` entries of SLOWLOG.
+/// Their last `bytes` bytes are still in the receive buffer.
 #[cold]
 fn note_requests(
     state: &mut ConnState,
@@ -141,7 +145,7 @@ fn note_requests(
     }
 }
 
-/// Keeps a request for MONITOR, which shows it once its run is answered.
+/// Keeps a request for MONITOR, which shows the request once its run is answered.
 #[cold]
 fn show_request(state: &mut ConnState, request: Args<'_>) {
     let database = state.next_database();

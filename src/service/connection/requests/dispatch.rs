@@ -1,4 +1,9 @@
-//! The way of one complete request: it joins the run, is answered at once, or waits in the input.
+//! Decides what happens to one complete request. After the checks of admission, the request is
+//! queued in a transaction, joins the open *run* (batch of commands with one route), is answered at
+//! once, or waits in the input for earlier replies.
+//!
+//! Replies must keep the order of the requests. So while earlier replies are missing, a request
+//! that needs no store is *deferred*: the run keeps its reply, or its call, until its turn.
 
 use std::sync::Arc;
 
@@ -14,15 +19,15 @@ use nodesync_protocol::command::{
 };
 use nodesync_protocol::connection::state::ConnState;
 
-use super::Taken;
+use super::RequestStatus;
 use super::messages::carries_messages;
-use super::router::{Choice, may_log_watch};
+use super::router::{RouteChoice, may_log_watch};
 use crate::connection::runs::deferred::{Action, Deferred};
 use crate::connection::runs::run::Run;
 use crate::connection::transaction::Transaction;
 use crate::connection::{AnswerUse, Connection};
 
-/// Queues a command between MULTI and EXEC. An error is the reply.
+/// Queues a command between MULTI and EXEC. Both `Ok` and `Err` hold the reply.
 fn queue(
     transaction: &mut Transaction,
     state: &mut ConnState,
@@ -53,7 +58,7 @@ fn queue(
             let step = parse(args).and_then(|step| step.admitted(state.next_database(), state));
             transaction.push_script(spec.name, args.end(), step, state)
         }
-        _ => transaction.push_session(spec, args, state),
+        _ => transaction.push_connection_command(spec, args, state),
     }
 }
 
@@ -74,8 +79,8 @@ fn note_keys(
     }
 }
 
-/// True if the requests before a refused one may remove the reason: a deletion frees memory,
-/// and the rights to an index depend on its definition.
+/// True if earlier requests may remove the reason for a refusal. A deletion frees memory, and the
+/// rights to an index depend on the index's definition.
 fn may_be_lifted(refused: &AdmissionError<'_>, words: Args<'_>, state: &ConnState) -> bool {
     match refused {
         AdmissionError::Other(reply) => matches!(reply, Reply::Unserved(_)),
@@ -83,12 +88,13 @@ fn may_be_lifted(refused: &AdmissionError<'_>, words: Args<'_>, state: &ConnStat
         // The audit log gets the events of earlier scripts first.
         AdmissionError::Denied(..) if state.audited.is_some() => true,
         AdmissionError::Denied(..) => {
-            words.at(0).get(..3).is_some_and(|it| it.eq_ignore_ascii_case(b"ft."))
+            words.at(0).get(..3).is_some_and(|prefix| prefix.eq_ignore_ascii_case(b"ft."))
         }
     }
 }
 
-/// True if other calls of the command take time, which share their entry in the statistics.
+/// True if the command may wait for the store. Even a deferred call of such a command is timed,
+/// because it shares its entry in the statistics with the other calls.
 fn needs_store(spec: &CommandSpec) -> bool {
     matches!(spec.handler, Handler::Store(_) | Handler::Script(_))
         || matches!(spec.name, "exec" | "watch")
@@ -98,7 +104,7 @@ impl Connection {
     /// Executes the first request in the input, or adds it to the run. A request that cannot join
     /// the run stays in the input until the run is answered.
     #[expect(clippy::too_many_lines, reason = "the way of a request reads best in one piece")]
-    pub(super) fn execute(&mut self, len: usize) -> Taken {
+    pub(super) fn execute(&mut self, len: usize) -> RequestStatus {
         let words = self.reader.request();
         let Call { spec, args, mode } = match admit(&self.state, words) {
             Ok(call) if self.state.node.is_level_pending && self.has_found_level != Some(true) => {
@@ -115,7 +121,7 @@ impl Connection {
             Err(refused)
                 if self.runs.owes_replies() && may_be_lifted(&refused, words, &self.state) =>
             {
-                return Taken::NotYet;
+                return RequestStatus::NotYet;
             }
             Err(refused) => return self.refuse_request(len, refused.reply(&self.state, true)),
         };
@@ -123,7 +129,7 @@ impl Connection {
             let owes = self.runs.owes_replies();
             let Connection { state, responder, transaction, index_checks, .. } = self;
             if state.audited.is_some() && !responder.audit(spec, args, owes, transaction, state) {
-                return Taken::NotYet;
+                return RequestStatus::NotYet;
             }
             let due = spec.is_noscript.then(|| index_checks.due(spec, args, len, state));
             if let Some(due) = due.flatten() {
@@ -148,7 +154,7 @@ impl Connection {
                 self.transaction.read_watch(spec, args, &mut names, may_be_logged, &self.state)
             }
             Handler::Script(parse) => return self.join_script(len, spec, parse(args)),
-            _ => return self.execute_own(len, spec),
+            _ => return self.execute_on_connection(len, spec),
         };
         match parsed {
             Ok(mut parsed) => {
@@ -161,21 +167,22 @@ impl Connection {
                     let is_strong = mode.unwrap_or_else(own) == Consistency::Strong;
                     let pop = BlockingPop::new(&parsed.command).called_by(&self.state, args);
                     let pop = Arc::new(pop);
-                    let ask = |timeout| NodeRequest::Pop { pop, timeout, is_strong };
-                    let response = timeout.map(|it| HandlerResponse::Submit(ask(it), parsed.shape));
+                    let request = |timeout| NodeRequest::Pop { pop, timeout, is_strong };
+                    let response = timeout
+                        .map(|timeout| HandlerResponse::Submit(request(timeout), parsed.shape));
                     return self.reply_now(len, Some(spec), response);
                 }
                 if self.runs.current().would_log_many_reads(&parsed.command)
                     && self.runs.expects_long_replies()
                 {
-                    return Taken::NotYet;
+                    return RequestStatus::NotYet;
                 }
-                let Choice { route, own_route } =
+                let RouteChoice { route, own_route } =
                     self.router.choose(&mut parsed.command, mode, len, &self.runs, &self.state);
                 let run = self.runs.current_mut();
                 // Another route or a full run: this command begins the next run.
                 if !run.push(&parsed, route, len, &self.state) {
-                    return Taken::NotYet;
+                    return RequestStatus::NotYet;
                 }
                 if let Some(own_route) = own_route {
                     run.note_piggybacked_command(&parsed.command, own_route, &self.state);
@@ -192,7 +199,7 @@ impl Connection {
     }
 
     /// Executes a request that is neither a store command nor a script.
-    fn execute_own(&mut self, len: usize, spec: &'static CommandSpec) -> Taken {
+    fn execute_on_connection(&mut self, len: usize, spec: &'static CommandSpec) -> RequestStatus {
         let args = self.reader.request();
         let response = match spec.handler {
             Handler::Transaction(TransactionStep::Exec) => return self.exec(len, spec),
@@ -202,7 +209,8 @@ impl Connection {
             Handler::With => {
                 Err(Reply::error("ERR WITH takes a command that reads or writes keys"))
             }
-            // These concern only how the later requests are read.
+            // SELECT and these CLIENT commands need not wait for earlier replies: they concern only
+            // how later requests are parsed.
             _ if !self.runs.owes_replies()
                 || matches!(spec.name, "select" | "client|caching" | "client|getredir") =>
             {
@@ -221,7 +229,7 @@ impl Connection {
                     Action::Call { spec, request, words, has_return },
                 );
             }
-            _ => return Taken::NotYet,
+            _ => return RequestStatus::NotYet,
         };
         if std::mem::take(&mut self.state.is_reset) {
             self.transaction.discard(&mut self.state);
@@ -230,17 +238,17 @@ impl Connection {
     }
 
     /// Lets the first request in the input wait until the node knows the feature level.
-    fn ask_for_level(&mut self) -> Taken {
-        // Only one piece of work is in progress at a time.
+    fn ask_for_level(&mut self) -> RequestStatus {
+        // A connection has one wait at a time.
         if self.runs.owes_replies() {
-            return Taken::NotYet;
+            return RequestStatus::NotYet;
         }
         self.answer_use = AnswerUse::LevelCheck;
-        Taken::Ask(NodeRequest::Level)
+        RequestStatus::Ask(NodeRequest::Level)
     }
 
     /// Refuses the first request in the input with this reply.
-    pub(super) fn refuse_request(&mut self, len: usize, reply: Reply) -> Taken {
+    pub(super) fn refuse_request(&mut self, len: usize, reply: Reply) -> RequestStatus {
         if calls(self.reader.request(), "exec") {
             return self.refuse_exec(len, reply);
         }
@@ -251,20 +259,21 @@ impl Connection {
         self.reply_now(len, None, Err(reply))
     }
 
-    /// Ends the first request in the input, which has joined the run.
-    pub(super) fn joined(&mut self, len: usize, spec: &'static CommandSpec) -> Taken {
+    /// Records and consumes the first request in the input, which has joined the run.
+    pub(super) fn joined(&mut self, len: usize, spec: &'static CommandSpec) -> RequestStatus {
         self.note_call(Some(spec));
         self.consume(len);
-        Taken::Done
+        RequestStatus::Done
     }
 
-    /// Answers the first request in the input, after the requests before it.
+    /// Answers the first request in the input, or defers the reply while earlier replies are
+    /// missing. `spec` is `None` for a refused request.
     pub(super) fn reply_now(
         &mut self,
         len: usize,
         spec: Option<&'static CommandSpec>,
         response: Result<HandlerResponse, Reply>,
-    ) -> Taken {
+    ) -> RequestStatus {
         if let Err(error) = &response {
             self.transaction.note_refusal(self.reader.request(), error);
         }
@@ -273,7 +282,7 @@ impl Connection {
                 Ok(HandlerResponse::Now(reply, _)) | Err(reply) => {
                     self.defer(len, spec, Action::Reply(reply))
                 }
-                Ok(HandlerResponse::Submit(..)) => Taken::NotYet,
+                Ok(HandlerResponse::Submit(..)) => RequestStatus::NotYet,
             };
         }
         self.note_call(spec);
@@ -281,8 +290,8 @@ impl Connection {
         let has_return = self.reader.has_return();
         self.consume(len);
         match response {
-            // A health check that ends with QUIT expects `+OK`. The lines of telnet end alike, but
-            // a person there has had all replies in the form of the line protocol.
+            // A health check that ends with QUIT expects `+OK`. Telnet also ends its lines with
+            // CRLF, but its user has had all other replies in the form of the line protocol.
             Ok(HandlerResponse::Now(reply, ReplyShape::Status))
                 if !has_return || self.is_by_hand && self.state.closing =>
             {
@@ -292,25 +301,26 @@ impl Connection {
                 self.responder.put_audited(shape, reply, &mut self.state)
             }
             Err(reply) => self.responder.put(ReplyShape::Plain, reply, &mut self.state),
-            Ok(HandlerResponse::Submit(question, shape)) => {
+            Ok(HandlerResponse::Submit(request, shape)) => {
                 self.answer_use = AnswerUse::Reply(shape);
-                return Taken::Ask(question);
+                return RequestStatus::Ask(request);
             }
         }
         self.settle();
-        Taken::Done
+        RequestStatus::Done
     }
 
-    /// Adds the first request in the input to the run. Without a `spec` it is refused.
+    /// Leaves the first request in the input to the run, which performs `action` in the request's
+    /// turn. `spec` is `None` for a refused request.
     pub(super) fn defer(
         &mut self,
         len: usize,
         spec: Option<&'static CommandSpec>,
         action: Action,
-    ) -> Taken {
+    ) -> RequestStatus {
         let is_refused = spec.is_none();
         if is_refused {
-            // Its bytes must not be among the requests that SLOWLOG reads again.
+            // The refused bytes must not be among the requests that SLOWLOG parses again.
             self.save_requests();
         }
         self.note_call(spec);
@@ -321,6 +331,6 @@ impl Connection {
             self.state.calls.leave_untimed();
         }
         self.runs.current_mut().defer(Deferred { action, is_refused });
-        Taken::Done
+        RequestStatus::Done
     }
 }

@@ -1,4 +1,9 @@
-//! EXEC in a pipeline: when its transaction may join a run, and in which form.
+//! A pipeline of transactions should not need one round trip for each EXEC. So EXEC adds its
+//! transaction to the open *run* (batch of commands with one route): as one store command, or as a
+//! *job* for the Lua interpreter if the transaction has a script.
+//!
+//! A WATCH may still be in flight at EXEC. The transaction then names that WATCH instead of the
+//! states of the keys, and the log looks the states up.
 
 use nodesync_base::types::{Key, KeyState, Outcome};
 use nodesync_commands::table::Reply;
@@ -6,7 +11,7 @@ use nodesync_protocol::command::{self, CommandSpec, Handler, HandlerResponse};
 use nodesync_protocol::connection::state::ConnState;
 use nodesync_protocol::framing::input::KEEP_BYTES;
 
-use super::Taken;
+use super::RequestStatus;
 use super::messages::carried_messages;
 use crate::connection::input::RequestReader;
 use crate::connection::runs::deferred::Action;
@@ -17,11 +22,11 @@ use crate::connection::{AnswerUse, Connection};
 
 impl Connection {
     /// EXEC: the queued commands become one operation of the store, or one job.
-    pub(super) fn exec(&mut self, len: usize, spec: &'static CommandSpec) -> Taken {
-        // Among groups a WATCH and its EXEC may be sent apart.
+    pub(super) fn exec(&mut self, len: usize, spec: &'static CommandSpec) -> RequestStatus {
+        // With several Raft groups, a WATCH and its EXEC may be sent separately.
         let stays_together = !self.transaction.commands().is_empty() && !self.state.node.has_groups;
         let pending = self.runs.pending_states(self.transaction.epoch(), stays_together);
-        let Some(pending) = pending else { return Taken::NotYet };
+        let Some(pending) = pending else { return RequestStatus::NotYet };
         let needs_store = !self.transaction.commands().is_empty()
             || self.transaction.has_script()
             || self.transaction.watches()
@@ -31,16 +36,17 @@ impl Connection {
         if self.transaction.is_barrier(&self.state) && self.runs.owes_replies()
             || !messages.is_empty() && self.runs.owes_message()
         {
-            return Taken::NotYet;
+            return RequestStatus::NotYet;
         }
         if let Some(reason) = self.transaction.dropped_for() {
             return self.refuse_exec(len, Reply::error(reason));
         }
-        match self.transaction.late_reads().map_or(Ok(None), |it| it.next_check(&self.state)) {
+        match self.transaction.late_reads().map_or(Ok(None), |reads| reads.next_check(&self.state))
+        {
             Ok(None) => {}
             Ok(Some(check)) => {
                 self.answer_use = AnswerUse::QueryCheck;
-                return Taken::Ask(check);
+                return RequestStatus::Ask(check);
             }
             Err(reason) => return self.refuse_exec(len, reason),
         }
@@ -64,7 +70,7 @@ impl Connection {
             runs.current_mut(),
             state,
         ) {
-            return Taken::NotYet;
+            return RequestStatus::NotYet;
         }
         if stays_together {
             self.runs.current_mut().absorb_watches();
@@ -82,7 +88,8 @@ impl Connection {
         self.joined(len, spec)
     }
 
-    fn exec_without_store(&mut self, len: usize, spec: &'static CommandSpec) -> Taken {
+    /// Answers the EXEC of a transaction that has no store command, script or watched key.
+    fn exec_without_store(&mut self, len: usize, spec: &'static CommandSpec) -> RequestStatus {
         let mut reply = Box::new(self.transaction.close(&mut self.state));
         if self.runs.owes_replies() {
             // Nothing can discard this transaction, so later requests know their database.
@@ -96,8 +103,8 @@ impl Connection {
         self.reply_now(len, Some(spec), Ok(response))
     }
 
-    /// Refuses EXEC itself for this reason. As in Redis, the transaction is over then.
-    pub(super) fn refuse_exec(&mut self, len: usize, reason: Reply) -> Taken {
+    /// Refuses EXEC itself. As in Redis, that discards the transaction.
+    pub(super) fn refuse_exec(&mut self, len: usize, reason: Reply) -> RequestStatus {
         self.transaction.discard(&mut self.state);
         let reply = match reason {
             Reply::Error(text) => {
@@ -110,8 +117,8 @@ impl Connection {
     }
 }
 
-/// Adds the open transaction to the run, with further watched keys and with its messages. False
-/// if it cannot join.
+/// Adds the open transaction to the run, with the keys of its `pending` WATCHes and with its
+/// encoded PUBLISH `messages`. False if the transaction cannot join.
 fn push_transaction(
     transaction: &mut Transaction,
     pending: &[(Key, KeyState)],
@@ -146,13 +153,13 @@ fn push_transaction(
     true
 }
 
-/// True if the first request in the input needs the database that an EXEC in flight decides.
-pub(crate) fn awaits_database(reader: &RequestReader, state: &ConnState) -> bool {
+/// True if the first request in the input depends on a SELECT whose EXEC is still in flight.
+pub(super) fn awaits_database(reader: &RequestReader, state: &ConnState) -> bool {
     if state.selecting.is_empty() || state.queued_database.is_some() {
         return false;
     }
     let args = reader.request();
-    let has_keys = command::find(args.at(0)).map(|it| it.named(args)).is_some_and(|spec| {
+    let has_keys = command::find(args.at(0)).map(|spec| spec.named(args)).is_some_and(|spec| {
         matches!(spec.handler, Handler::Store(_) | Handler::Script(_) | Handler::With)
             || spec.name == "watch"
     });

@@ -1,8 +1,11 @@
-//! The check before some writes of search. The request stays in the input meanwhile.
+//! Some search commands that write depend on facts that this node may not have. The connection
+//! first fetches those facts with a *check*, while the request stays in the input.
 //!
-//! FT.ADD and FT.DEL need their index, which only the metadata group knows for sure. A newer kind
-//! of definition needs all groups upgraded, or the old ones could not answer its queries. A change
-//! that treats older documents differently needs the cutoffs of all groups.
+//! - FT.ADD and FT.DEL need their index, which only the metadata group knows for sure.
+//! - A newer kind of index definition needs all Raft groups upgraded, or the old groups could not
+//!   answer its queries.
+//! - A change that treats older documents differently needs each group's *cutoff*: its latest
+//!   version before the change.
 
 use std::sync::Arc;
 
@@ -18,11 +21,11 @@ use nodesync_protocol::command::{
 };
 use nodesync_protocol::connection::state::ConnState;
 
-use super::Taken;
+use super::RequestStatus;
 use crate::connection::{AnswerUse, Connection};
 
-/// The checks of a connection. Like requests that follow each other directly share one, so that a
-/// pipeline of them takes few commits.
+/// The latest check of a connection. Consecutive requests that need the same check share it, so
+/// that a pipeline of them takes few commits.
 ///
 /// Invariant: a request uses only a check that has begun after the request had arrived.
 #[derive(Default)]
@@ -31,17 +34,19 @@ pub(crate) struct IndexChecks {
 }
 
 struct IndexCheck {
+    /// The check as a search command.
     words: Vec<Bytes>,
-    /// The number of the connection's commands before the latest request that has used it.
+    /// The number of the connection's commands before the latest request that has used the check.
     commands: u64,
-    /// The bytes after that request that had arrived before the check.
+    /// The length of the input after that request that had arrived before the check began.
     later_bytes: usize,
-    /// `None` while it is under way.
+    /// `None` while the check is in flight.
     answer: Option<Reply>,
 }
 
 impl IndexChecks {
     /// The words of the check that a request of `len` bytes still needs, or the error of its check.
+    /// `None` if the request may go on.
     #[cold]
     pub fn due(
         &mut self,
@@ -54,8 +59,9 @@ impl IndexChecks {
         if spec.group != "search" {
             return None;
         }
-        // A wrong request gets its own error, as does one that this group's log may not hold.
-        let command = parse(args).ok().filter(|it| state.may_log(&it.command))?.command;
+        // An invalid request gets its own error later. So does a command that this group's log may
+        // not hold.
+        let command = parse(args).ok().filter(|parsed| state.may_log(&parsed.command))?.command;
         let words = match index_check_words(&command, args) {
             Some(_) if state.next_database() != Database::ZERO => {
                 let text = "ERR the documents of an index are in database 0: select it";
@@ -74,7 +80,7 @@ impl IndexChecks {
             }
             None => return None,
         };
-        let Some(check) = self.latest.as_mut().filter(|it| it.words == words) else {
+        let Some(check) = self.latest.as_mut().filter(|check| check.words == words) else {
             return Some(Ok(words));
         };
         if state.profile.commands == check.commands + 1 && len <= check.later_bytes {
@@ -108,7 +114,7 @@ impl IndexChecks {
         }))
     }
 
-    /// Takes the node's answer to that check.
+    /// Takes the node's answer to the latest check.
     pub fn take_answer(&mut self, answer: Reply) {
         self.latest.as_mut().expect("a check has begun").answer = Some(answer);
     }
@@ -127,8 +133,8 @@ impl IndexChecks {
 
 /// The words of the query for the cutoffs that a command may need.
 fn cutoffs_query(command: &Command<'_>) -> Option<Vec<Bytes>> {
-    let Command::ChangeCatalog(it) = command else { return None };
-    match &it.change {
+    let Command::ChangeCatalog(catalog) = command else { return None };
+    match &catalog.change {
         CatalogChange::FtDropIndex(drop) => Some(cutoffs_words(drop.index, true)),
         CatalogChange::FtSynUpdate(update) if update.skips_older() => {
             Some(cutoffs_words(update.index, false))
@@ -144,10 +150,10 @@ impl Connection {
         len: usize,
         spec: &'static CommandSpec,
         due: Result<Vec<Bytes>, Reply>,
-    ) -> Taken {
+    ) -> RequestStatus {
         let words = match due {
             // An earlier request may create the index.
-            Ok(_) if self.runs.owes_replies() => return Taken::NotYet,
+            Ok(_) if self.runs.owes_replies() => return RequestStatus::NotYet,
             Ok(words) => words,
             Err(error) => {
                 self.transaction.spoil();
@@ -156,6 +162,6 @@ impl Connection {
         };
         let later_bytes = self.reader.len().saturating_sub(len);
         self.answer_use = AnswerUse::IndexCheck;
-        Taken::Ask(self.index_checks.begin(words, spec, later_bytes, &self.state))
+        RequestStatus::Ask(self.index_checks.begin(words, spec, later_bytes, &self.state))
     }
 }

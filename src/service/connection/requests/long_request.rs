@@ -1,5 +1,9 @@
-//! The working memory of a long request or transaction. The session reserves it before it reads
-//! on, and holds it until the answer comes. Meanwhile the socket holds the client back.
+//! Long requests of many clients could exhaust the node's memory. So a long request or transaction
+//! needs a *permit*: a reservation of *working memory*, the node's budget for requests and replies.
+//!
+//! The connection gets the permit before it reads more bytes, and holds it until the answer comes.
+//! While the connection waits for a permit, TCP's flow control holds the client back. A request
+//! that can never fit is dropped with an error.
 
 use std::task::Waker;
 
@@ -11,22 +15,24 @@ use nodesync_protocol::connection::state::ConnState;
 use nodesync_protocol::server::info::Limits;
 use nodesync_protocol::server::long_requests::RequestPermit;
 
-use super::Taken;
+use super::RequestStatus;
 use crate::connection::Connection;
 use crate::connection::input::RequestReader;
 use crate::connection::transaction::Transaction;
 
-/// A request asks again after this many new bytes. So a mere announcement reserves nothing, and a
-/// client that only trickles loses its place.
+/// A request renews its reservation after this many new bytes. So a header that only announces a
+/// length reserves nothing, and a client that only trickles loses its place in the queue.
 const STEP_BYTES: usize = 64 << 10;
 
 /// A request is huge if it exceeds the working memory divided by this.
 const HUGE_PARTS: usize = 4;
 
-/// Beside the entry and the value: a follower keeps its proposal, and XADD or EXPIRE copies again.
+/// The copies of a request besides the log entry and the value: a follower keeps its proposal, and
+/// XADD or EXPIRE copies again.
 const FURTHER_COPIES: usize = 2;
 
-/// An eventual write is also in the overlay, and a command on its key copies it from there.
+/// An eventual write is also in the overlay of uncommitted writes, and a command on its key copies
+/// the value from there.
 const FURTHER_EVENTUAL_COPIES: usize = FURTHER_COPIES + 2;
 
 const TOO_LONG: &str = "OOM the request does not fit into working memory: send it in parts";
@@ -36,11 +42,11 @@ pub(crate) const IN_USE: &str =
 /// The working memory of a connection's long request. An open transaction and the incomplete
 /// request after it count as one.
 ///
-/// Invariant: a long request is read only while it has a permit. It asks again whenever it has
-/// grown by [`STEP_BYTES`].
+/// Invariant: a long request is read only while it has a permit. The permit is renewed whenever the
+/// request has grown by [`STEP_BYTES`].
 #[derive(Debug, Default)]
 pub(crate) struct LongRequest {
-    /// True if the session must look at it even while the input buffer is small.
+    /// True if the connection must check for a long request even while the input buffer is small.
     is_possible: bool,
     permit: Option<RequestPermit>,
     /// The known length of the request when it last got memory, and the bytes that had arrived.
@@ -50,12 +56,13 @@ pub(crate) struct LongRequest {
 }
 
 /// The wait of a complete RESTORE for the memory to decode its payload. The payload may be
-/// compressed, so only an attempt shows the need. The request stays in the input meanwhile.
+/// compressed, so only an attempt shows how much memory it needs. The request stays in the input
+/// meanwhile.
 #[derive(Debug, Default)]
 pub struct DecodingWait {
-    /// Set by a failed attempt. The driver clears it to allow the next one.
+    /// Set by a failed attempt. The wait for memory clears it to allow the next attempt.
     pub shortage: Option<Shortage>,
-    /// The driver's time-out, which outlasts the attempts.
+    /// The deadline for all attempts together.
     pub until: Option<Now>,
     /// True if the next attempt is the last.
     pub is_overdue: bool,
@@ -64,19 +71,19 @@ pub struct DecodingWait {
 /// A request that has begun to arrive, together with its open transaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Upload {
-    /// Its expected length.
+    /// The expected length in bytes.
     pub len: usize,
-    /// The part of that length that has arrived.
+    /// The number of those bytes that have arrived.
     pub arrived_len: usize,
 }
 
 /// The size of a request so far.
 #[derive(Clone, Copy)]
 struct RequestSize {
-    /// Its length, as far as it is announced.
+    /// The length that the request's headers have announced so far.
     known_len: usize,
     arrived_len: usize,
-    /// The working memory that it needs.
+    /// The working memory that the request needs.
     memory: usize,
 }
 
@@ -92,8 +99,8 @@ impl RequestSize {
     }
 }
 
-/// What must happen before the session reads more of a request.
-pub(super) enum Admission {
+/// Whether the connection may read more of a request.
+pub(super) enum MemoryAdmission {
     Granted,
     /// The request must wait for memory.
     Delayed,
@@ -108,13 +115,14 @@ impl LongRequest {
         self.is_possible || reader.is_large()
     }
 
-    /// Notes that a command has joined a transaction, which grows beside the input buffer.
+    /// Notes that a command is queued in a transaction, which may grow long while the input stays
+    /// small.
     #[inline]
     pub fn note_queued(&mut self) {
         self.is_possible = true;
     }
 
-    /// Notes that a request is queued or refused. The next one must not inherit its time-out.
+    /// Notes that a request is queued or refused. The next request must not inherit its deadline.
     #[inline]
     pub fn end_decoding_wait(&mut self) {
         self.decoding = None;
@@ -135,13 +143,13 @@ impl LongRequest {
         self.permit.as_ref().map_or(0, RequestPermit::reserved_bytes)
     }
 
-    /// Frees that memory, because the request is answered or dropped.
+    /// Frees the working memory, because the request is answered or dropped.
     #[inline]
     pub fn release(&mut self) {
         self.permit = None;
     }
 
-    /// Notes that the request has joined a run, which is launched now.
+    /// Notes that the request's run is launched, and frees the request's bytes in the input.
     fn launch(&mut self, reader: &mut RequestReader) {
         if let Some(permit) = &mut self.permit {
             permit.launch();
@@ -149,7 +157,7 @@ impl LongRequest {
         }
     }
 
-    /// Reserves the memory for the request so far. False if it must wait for `waker`.
+    /// Reserves the memory for the request so far. False if the request must wait for `waker`.
     fn reserve(
         &mut self,
         size: RequestSize,
@@ -176,39 +184,40 @@ impl LongRequest {
         true
     }
 
-    /// Decides whether the session may read on.
+    /// Decides whether the connection may read more of the request.
     fn admit(
         &mut self,
         reader: &mut RequestReader,
         transaction: &Transaction,
         state: &ConnState,
-    ) -> Admission {
+    ) -> MemoryAdmission {
         let limits = &state.server_info.limits;
         let size = RequestSize::of(reader, transaction);
         let is_long = size.arrived_len.min(size.known_len) >= STEP_BYTES
             && size.memory > limits.working_memory.small_bytes();
         if self.admitted_len > 0 && (self.permit.is_none() || !is_long) {
-            // The previous long request is over, and its client may now be silent or wait.
+            // The previous long request is over. Free its buffers, because the client may stay
+            // silent.
             reader.trim();
             *self = LongRequest::default();
         }
         self.is_possible = is_long || transaction.is_open();
         if !is_long {
-            return Admission::Granted;
+            return MemoryAdmission::Granted;
         }
         let too_long = self.is_too_long(size, reader, state).then_some(TOO_LONG);
         if let Some(reason) = too_long.or(transaction.dropped_for()) {
-            return Admission::Refused(reason);
+            return MemoryAdmission::Refused(reason);
         }
         let has_grown = size.known_len >= self.admitted_len + STEP_BYTES
             || size.arrived_len.abs_diff(self.arrived_len) >= STEP_BYTES;
-        // The driver asks for the first permit: it may want the request to wait for the log too.
-        // After a refusal here it asks again, with its client's waker.
+        // `waits/admission.rs` gets the first permit, because the request may have to wait for the
+        // log too. It also repeats a reservation that fails here, with the client's waker.
         if self.permit.is_none() || has_grown && !self.reserve(size, reader, limits, Waker::noop())
         {
-            return Admission::Delayed;
+            return MemoryAdmission::Delayed;
         }
-        Admission::Granted
+        MemoryAdmission::Granted
     }
 
     /// True if no wait would give the request its memory.
@@ -216,23 +225,24 @@ impl LongRequest {
         let memory = &state.server_info.limits.working_memory;
         // The received bytes are freed before the store makes its copy.
         let peak = size.memory - size.known_len;
-        // Until its admission, earlier requests hold the memory that it will get.
+        // Until this request is admitted, earlier requests hold the memory that it will get.
         let is_admitted = self.admitted_len > 0;
         // An admitted request has the block for its bytes already.
         let missing = if is_admitted { peak - size.known_len } else { peak };
         if is_admitted && lacks_memory_for_copies(missing, reader, state) {
             return true;
         }
-        // A shorter one is never refused, because it may be a deletion that frees the memory.
+        // A request within the bound is never refused: it may be a deletion that frees memory.
         let bound = if is_admitted { memory.negligible_bytes() } else { memory.max_with_spare() };
-        // The pool takes the received bytes for those of another request, which would end.
+        // The pool counts the received bytes as another request's, which would free them. Add them
+        // back.
         let received = self.reserved_bytes().min(self.arrived_len);
         peak > bound && !memory.fits_alone(missing + received)
     }
 }
 
-/// True if the request is huge, and the process lacks the memory for its worst case. Apply
-/// cannot refuse a copy.
+/// True if the request is huge, and the process lacks the memory for all its possible copies. The
+/// check comes this early because a committed entry cannot be refused.
 fn lacks_memory_for_copies(missing: usize, reader: &RequestReader, state: &ConnState) -> bool {
     let memory = &state.server_info.limits.working_memory;
     let len = reader.announced_len();
@@ -247,8 +257,8 @@ fn lacks_memory_for_copies(missing: usize, reader: &RequestReader, state: &ConnS
 }
 
 impl Connection {
-    /// The incomplete request of a client that has all its replies. `None` if the node has reserved
-    /// working memory for it.
+    /// The incomplete request of a client that has all its replies. `None` if the request has a
+    /// permit for working memory.
     pub fn upload(&self) -> Option<Upload> {
         let missing_len = self.reader.expected_len().saturating_sub(self.reader.len());
         let arrived_len = self.transaction.queued_bytes() + self.reader.len();
@@ -281,10 +291,10 @@ impl Connection {
 
     /// Lets the first request in the input wait for the memory to decode it, or refuses it.
     #[cold]
-    pub(super) fn await_decoding(&mut self, len: usize) -> Taken {
-        // The runs before it may hold that memory.
+    pub(super) fn await_decoding(&mut self, len: usize) -> RequestStatus {
+        // Earlier runs may hold that memory.
         if self.runs.owes_replies() {
-            return Taken::NotYet;
+            return RequestStatus::NotYet;
         }
         let memory = &self.state.server_info.limits.working_memory;
         if self.long.decoding.take_if(|wait| wait.is_overdue).is_some() {
@@ -293,34 +303,36 @@ impl Connection {
         let shortage = Shortage::after_attempt(memory, memory.free());
         self.long.decoding.get_or_insert_default().shortage = Some(shortage);
         self.long.is_possible = true;
-        // An open transaction may still grow, so it keeps its place.
+        // An open transaction may still grow, so it keeps its place in the queue for memory.
         if let Some(permit) = self.long.permit.as_mut().filter(|_| !self.transaction.is_open()) {
             permit.step_aside();
         }
-        Taken::NotYet
+        RequestStatus::NotYet
     }
 
-    /// Runs before the connection launches its run, or reads on. A refused request is dropped here.
+    /// Decides whether the connection may launch its run or read more bytes. Drops a refused
+    /// request.
     #[cold]
-    pub(super) fn admit_long_request(&mut self) -> Admission {
-        // Without a new shortage, the latest attempt has ended its request.
+    pub(super) fn admit_long_request(&mut self) -> MemoryAdmission {
+        // If the latest attempt to decode has found no shortage, its request is over.
         self.long.decoding.take_if(|wait| wait.shortage.is_none());
         if self.long.decoding.is_some() {
-            return Admission::Delayed;
+            return MemoryAdmission::Delayed;
         }
         self.reader.release();
         if !self.runs.current().is_empty() {
             self.long.launch(&mut self.reader);
-            return Admission::Granted;
+            return MemoryAdmission::Granted;
         }
         let admission = self.long.admit(&mut self.reader, &self.transaction, &self.state);
-        if let Admission::Refused(reason) = admission {
+        if let MemoryAdmission::Refused(reason) = admission {
             self.drop_request(reason);
         }
         admission
     }
 
-    /// Frees the transaction and the incomplete request. The rest of them is read and dropped.
+    /// Frees the transaction and the incomplete request. Their remaining bytes are read and
+    /// dropped.
     fn drop_request(&mut self, reason: &'static str) {
         self.long.release();
         // A short request after MULTI may be EXEC itself, which must end the transaction.

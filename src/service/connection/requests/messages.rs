@@ -1,12 +1,13 @@
-//! PUBLISH among requests in flight.
+//! Keeps a pipelined PUBLISH in order with the messages that later commands cause.
 //!
-//! As a rule the session sends a message when its turn comes. By then a later write may have had
-//! its keyspace notification, or a later script may have published. Where that can happen, the run
-//! *carries* the message: it leaves when that position of the log is applied.
+//! Normally the connection sends a message when its reply is due. By then a later write may have
+//! sent its keyspace notification, or a later script may have published. Where that can happen, the
+//! run (batch of commands) *carries* the message through the Raft log, and the message is sent when
+//! its entry is applied.
 //!
-//! A PUBLISH is carried as a transaction of its own, and counts as a read: only a write or a script
-//! takes it into the log. If it certainly does not get there, the session sends it after all.
-//! That includes a run which another group has served.
+//! A carried PUBLISH is a transaction of its own, and counts as a read: it enters the log only
+//! beside a write or a script. If it certainly has not entered the log, the connection sends the
+//! message itself. The connection also does so if another group has served the run.
 
 use nodesync_base::types::Publication;
 use nodesync_commands::table::Args;
@@ -16,7 +17,7 @@ use nodesync_protocol::command::{
 };
 use nodesync_protocol::connection::state::ConnState;
 
-use super::Taken;
+use super::RequestStatus;
 use crate::connection::Connection;
 use crate::connection::runs::RunQueue;
 use crate::connection::runs::run::{Route, Run};
@@ -26,18 +27,21 @@ use crate::connection::transaction::exec_reply::{ExecReply, Item};
 /// The log does not carry the messages of a longer request or transaction.
 const CARRIED_BYTES_MAX: usize = 64 << 10;
 
-/// The encoded command for each PUBLISH among these items. One that is refused becomes its reply.
+/// Encodes each PUBLISH among `items` as a command for the log. A refused PUBLISH is replaced by
+/// its reply.
 fn encode_messages(items: &mut [Item], state: &mut ConnState) -> Vec<Vec<u8>> {
     let mut encoded = Vec::new();
     for item in items.iter_mut().filter(|item| item.publishes()) {
-        let Item::Session { spec, request, words, .. } = item else { continue };
+        let Item::Connection { spec, request, words, .. } = item else { continue };
         match spec.run(Args::new(request, words), state, TABLE) {
             Ok(HandlerResponse::Submit(NodeRequest::Publish(publication), _)) => {
                 let Publication { is_sharded, ref channel, ref message } = publication;
                 let relay = Scripted::Relay { is_sharded, channel, message };
                 encoded.push(Command::from(relay).to_vec());
             }
-            Ok(HandlerResponse::Submit(..)) => unreachable!("PUBLISH asks no other question"),
+            Ok(HandlerResponse::Submit(..)) => {
+                unreachable!("PUBLISH makes no other request to the node")
+            }
             Ok(HandlerResponse::Now(reply, _)) | Err(reply) => {
                 *item = Item::Reply(spec.name, reply)
             }
@@ -47,7 +51,7 @@ fn encode_messages(items: &mut [Item], state: &mut ConnState) -> Vec<Vec<u8>> {
 }
 
 /// True if a run should carry the messages of a request of `len` bytes.
-pub(crate) fn carries_messages(
+pub(super) fn carries_messages(
     len: usize,
     needs_store: bool,
     runs: &RunQueue,
@@ -64,7 +68,7 @@ pub(crate) fn carries_messages(
 }
 
 /// The encoded messages of the open transaction, if its run carries them.
-pub(crate) fn carried_messages(
+pub(super) fn carried_messages(
     transaction: &mut Transaction,
     needs_store: bool,
     runs: &RunQueue,
@@ -75,7 +79,8 @@ pub(crate) fn carried_messages(
         return messages;
     }
     let len = transaction.queued_len();
-    // The messages of a script leave with the entry, so the earlier ones must be in it too.
+    // A script's messages are sent when the entry is applied, so the entry must carry earlier ones
+    // too.
     let mut later = transaction.items().iter().skip_while(|item| !item.publishes());
     let precedes_script = later.any(|item| matches!(item, Item::Script(..)));
     if precedes_script && state.node.level.rules().orders_messages
@@ -92,10 +97,15 @@ pub(crate) fn carried_messages(
 
 impl Connection {
     /// Lets the run carry the PUBLISH at the front of the input.
-    pub(super) fn carry_message(&mut self, len: usize, spec: &'static CommandSpec) -> Taken {
+    pub(super) fn carry_message(
+        &mut self,
+        len: usize,
+        spec: &'static CommandSpec,
+    ) -> RequestStatus {
         let args = self.reader.request();
         let (request, words) = args.to_owned();
-        let mut items = vec![Item::Session { spec, request, words, keys_len: 0, has_step: false }];
+        let mut items =
+            vec![Item::Connection { spec, request, words, keys_len: 0, has_step: false }];
         let Some(commands) = encode_messages(&mut items, &mut self.state).pop() else {
             let error = spec.run(args, &mut self.state, TABLE);
             return self.reply_now(len, Some(spec), error);
@@ -105,7 +115,7 @@ impl Connection {
         if self.runs.owes_message()
             || !self.runs.current_mut().push_exec(exec, true, route, len, &self.state)
         {
-            return Taken::NotYet;
+            return RequestStatus::NotYet;
         }
         self.runs.current_mut().note_exec(ExecReply::of_publish(
             items,
@@ -115,6 +125,6 @@ impl Connection {
         self.state.has_carried_message = true;
         self.joined(len, spec);
         self.state.calls.leave_untimed();
-        Taken::Done
+        RequestStatus::Done
     }
 }

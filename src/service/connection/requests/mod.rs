@@ -1,8 +1,9 @@
-//! Turns the requests in a connection's input into runs.
+//! A pipeline is fast only if its commands share round trips, so this module gathers the requests
+//! in a connection's input into *runs*: batches of consecutive commands that take the same route.
 //!
-//! Each complete request ends in one of three ways: it joins the open run, it is answered at once,
-//! or it stays in the input until the earlier requests have their replies. When no further request
-//! can join, the run is launched.
+//! Each complete request joins the open run, is answered at once, or stays in the input until the
+//! earlier requests have their replies. When no further request can join, the run is *launched*:
+//! the connection begins to wait for the run's result.
 //!
 //! | module | job |
 //! |---|---|
@@ -37,14 +38,14 @@ use nodesync_protocol::NodeRequest;
 use nodesync_protocol::admission::too_long;
 use nodesync_protocol::framing::resp::{DiscardedRequest, TooLong};
 
-use self::long_request::Admission;
+use self::long_request::MemoryAdmission;
 use super::input::BadFrame;
 use super::replies::WriteResults;
 use super::waits::Wait;
 use super::{AnswerUse, Connection, Next};
 
-/// What happened to the first request in the input.
-enum Taken {
+/// The status of the first request in the input, after an attempt to take it.
+enum RequestStatus {
     /// The request is answered, or has joined the run.
     Done,
     /// The request stays in the input: it is incomplete, or waits for the run before it.
@@ -54,8 +55,8 @@ enum Taken {
 }
 
 impl Connection {
-    /// Takes the requests of an idle connection, until it has a new wait or a task for the front
-    /// end. `None` if it has a new wait.
+    /// Takes the requests of an idle connection. Returns the front end's next task, or `None` if
+    /// the connection has begun a wait.
     pub(super) fn launch_next(&mut self) -> Option<Next> {
         if self.responder.resume(&mut self.runs, &mut self.transaction, &mut self.state) {
             return Some(Next::Flush);
@@ -101,15 +102,15 @@ impl Connection {
                 return self.launch();
             }
             match self.take_request() {
-                // A request that has joined the run has changed nothing that is checked above.
-                Taken::Done if self.run().has_commands() && self.reader.is_empty() => {
+                // A request that joins a run cannot change the conditions above, so skip them.
+                RequestStatus::Done if self.run().has_commands() && self.reader.is_empty() => {
                     return self.launch();
                 }
-                Taken::Done => {}
+                RequestStatus::Done => {}
                 // No further request can join the run.
-                Taken::NotYet => return self.launch(),
-                Taken::Ask(request) => {
-                    // A long transaction still needs its permit after a check.
+                RequestStatus::NotYet => return self.launch(),
+                RequestStatus::Ask(request) => {
+                    // After a check, a long transaction still needs its working memory.
                     if matches!(self.answer_use, AnswerUse::Reply(_)) {
                         self.long.release();
                     }
@@ -119,14 +120,14 @@ impl Connection {
         }
     }
 
-    /// Launches the oldest run. Without a run, the connection needs more bytes.
+    /// Launches the oldest run. If that run is empty, asks the front end for more bytes.
     #[inline]
     fn launch(&mut self) -> Option<Next> {
         if self.long.is_possible(&self.reader) {
             match self.admit_long_request() {
-                Admission::Granted => {}
-                Admission::Delayed => return self.begin_wait(Wait::Memory),
-                Admission::Refused(_) => return Some(Next::Flush),
+                MemoryAdmission::Granted => {}
+                MemoryAdmission::Delayed => return self.begin_wait(Wait::Memory),
+                MemoryAdmission::Refused(_) => return Some(Next::Flush),
             }
         }
         if self.run().is_empty() {
@@ -156,19 +157,19 @@ impl Connection {
     }
 
     /// Takes the first request in the input.
-    fn take_request(&mut self) -> Taken {
+    fn take_request(&mut self) -> RequestStatus {
         if self.reader.is_skipping() {
             return self.drop_refused();
         }
         let is_mixed = self.runs.current().is_mixed() || self.runs.has_others();
         if is_mixed && (self.runs.current().is_closed() || self.runs.expects_long_replies()) {
-            return Taken::NotYet;
+            return RequestStatus::NotYet;
         }
         let len = match self.reader.frame(&mut self.state) {
             Ok(Some(len)) => len,
-            Ok(None) => return Taken::NotYet,
+            Ok(None) => return RequestStatus::NotYet,
             // Replies keep the order of the requests. That includes the reply to a protocol error.
-            Err(_) if self.runs.owes_replies() => return Taken::NotYet,
+            Err(_) if self.runs.owes_replies() => return RequestStatus::NotYet,
             Err(BadFrame::TooLong(word)) => return self.refuse_long(word),
             Err(BadFrame::Unbalanced(len)) => {
                 let text = "ERR unbalanced quotes: close the quote, and put a blank after it";
@@ -176,15 +177,15 @@ impl Connection {
             }
             Err(BadFrame::Last(reply)) => {
                 self.close_after(reply);
-                return Taken::Done;
+                return RequestStatus::Done;
             }
         };
         if self.reader.word_count() == 0 {
             self.consume(len);
-            return Taken::Done;
+            return RequestStatus::Done;
         }
         if is_mixed && exec::awaits_database(&self.reader, &self.state) {
-            return Taken::NotYet;
+            return RequestStatus::NotYet;
         }
         if self.state.node.foreign_slots.is_some()
             && let Some(moved) =
@@ -203,13 +204,13 @@ impl Connection {
         self.state.closing = true;
     }
 
-    /// Refuses the first request in the input because of this word. The reply follows once the rest
-    /// of the request has come.
-    fn refuse_long(&mut self, word: TooLong) -> Taken {
+    /// Refuses the first request in the input, because `word` is too long. The reply follows once
+    /// the rest of the request has arrived.
+    fn refuse_long(&mut self, word: TooLong) -> RequestStatus {
         let reply = too_long(self.reader.request(), word, self.limits());
         self.transaction.spoil();
         self.skip_request(word.at, DiscardedRequest::new(word), reply);
-        Taken::Done
+        RequestStatus::Done
     }
 
     /// Refuses an incomplete request, of which `parsed_len` bytes are parsed.
@@ -220,14 +221,14 @@ impl Connection {
         self.reader.refuse(rest, reply);
     }
 
-    /// Drops the part of a refused request that has come. At its end, sends the reply.
-    fn drop_refused(&mut self) -> Taken {
+    /// Drops the received bytes of a refused request, and writes the reply after its last byte.
+    fn drop_refused(&mut self) -> RequestStatus {
         match self.reader.skip_refused() {
             Ok(Some(reply)) => self.responder.put(ReplyShape::Plain, reply, &mut self.state),
-            Ok(None) => return Taken::NotYet,
+            Ok(None) => return RequestStatus::NotYet,
             Err(last_reply) => self.close_after(Some(last_reply)),
         }
-        Taken::Done
+        RequestStatus::Done
     }
 
     /// Removes the first request from the input.

@@ -11,20 +11,22 @@ use crate::connection::Connection;
 use crate::node_view::{NodeView, has_groups, is_level_awaited};
 
 impl Connection {
-    /// Calls a function that takes requests, with the present state of the node.
+    /// Copies the node's state into the connection, then calls `take_requests`.
     #[inline]
     pub(crate) fn parse<T>(
         &mut self,
         view: &impl NodeView,
         take_requests: impl FnOnce(&mut Connection) -> T,
     ) -> T {
-        // As in Redis, a message that waits already precedes the replies to further requests.
+        // As in Redis, a pushed message that is already waiting precedes the replies to further
+        // requests.
         if view.pushed_bytes() > 0 && self.is_before_requests() {
             self.take_pushes(view, Index::MAX);
         }
         let node = &mut self.state.node;
         node.growth_refusal = view.growth_refusal();
-        // In this order: a wait that has just ended must not be paired with the level before it.
+        // Read the flag before the level. Otherwise a wait that has just ended could be paired with
+        // the old level.
         node.is_level_pending = is_level_awaited(view);
         node.level = view.level();
         if !node.level.rules().has_databases {
@@ -59,7 +61,8 @@ impl Connection {
         if mem::replace(&mut self.redirects_revision, revision) != revision
             && let Some(layout) = store.layout()
         {
-            // The source of arriving slots may send clients here already: they must not go back.
+            // The old owner of arriving slots may already redirect clients here. Do not send them
+            // back.
             let arriving =
                 layout.arriving.map(|arrival| SlotSet::of(arrival.slots)).unwrap_or_default();
             let foreign = SlotSet::new(true).without(&layout.held().or(&arriving));

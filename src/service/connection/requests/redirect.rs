@@ -1,4 +1,6 @@
-//! MOVED, by which a slot-aware client learns that slots have moved. No other client gets it.
+//! A node forwards commands for slots of other Raft groups, so most clients never get MOVED. But a
+//! *slot-aware* client (a Redis Cluster client) caches the owner of each slot, and needs MOVED to
+//! learn that its cache is stale. This file decides which requests get that reply.
 
 use nodesync_base::types::groups::key_slot;
 use nodesync_commands::table::{Args, ReplyShape};
@@ -10,9 +12,9 @@ use nodesync_protocol::server::shard::ShardQuery;
 use crate::connection::runs::RunQueue;
 use crate::connection::transaction::Transaction;
 
-/// The response to a request whose client should ask another group.
+/// The response that leads to MOVED, or `None` if this node serves the request.
 #[cold]
-pub(crate) fn moved(
+pub(super) fn moved(
     request: Args<'_>,
     transaction: &Transaction,
     runs: &RunQueue,

@@ -1,5 +1,9 @@
-//! The route of a store command. Its consistency decides that, with one exception: an eventual read
-//! or blind write *piggybacks* on an unanswered write before it, and goes through the log too.
+//! Chooses how a store command travels: through the Raft log, or for eventual consistency as a
+//! local read or a *stamped* write. A stamped write is *blind* (it ignores the stored value), so
+//! one node can give it a version without a commit.
+//!
+//! The command's consistency decides the route, with one exception. After an unanswered write, an
+//! eventual read or blind write *piggybacks*: it goes through the log too, and shares that commit.
 
 use nodesync_base::types::groups::key_slot;
 use nodesync_base::types::{Consistency, Database};
@@ -9,30 +13,32 @@ use nodesync_protocol::connection::state::ConnState;
 use crate::connection::runs::RunQueue;
 use crate::connection::runs::run::{Route, stays_out_of_log};
 
-/// Eventual writes with at most this many other commands between them alternate with those.
+/// Blind writes count as alternating with other commands if at most this many lie between them.
 const ALTERNATION_GAP_MAX: u64 = 256;
 
 /// The most eventual DBSIZEs of a connection in the log. Each may visit all slots during apply.
 const EVENTUAL_SIZES_MAX: usize = 64;
 
-/// Chooses the routes of a connection's commands. It affects only their cost: on each route that it
-/// may choose, a command sees the effects of the commands before it.
+/// Chooses the routes of a connection's commands. The choice affects only the cost: on every route,
+/// a command sees the effects of the commands before it.
 #[derive(Default)]
 pub(crate) struct Router {
-    /// The number of commands up to the latest forwarded eventual write, if more had arrived.
+    /// The number of commands up to the latest blind write that went to another group. `None` if no
+    /// further input was waiting then.
     forwarded_stamp_end: Option<u64>,
 }
 
-/// The way of one command.
-pub(crate) struct Choice {
+/// The route of one command.
+pub(crate) struct RouteChoice {
     pub route: Route,
-    /// If it piggybacks: the route that it would take by itself.
+    /// The route that a piggybacking command would take by itself. `None` for other commands.
     pub own_route: Option<Route>,
 }
 
 impl Router {
-    /// The way of a command whose request has `len` bytes. `mode` is the consistency of its WITH.
-    /// The command gets the form that this way needs.
+    /// Chooses the route of a command, and rewrites the command if that route requires it.
+    ///
+    /// `len` is the length of its request, and `mode` the consistency of a WITH prefix.
     #[inline(always)]
     pub fn choose(
         &self,
@@ -41,7 +47,7 @@ impl Router {
         len: usize,
         runs: &RunQueue,
         state: &ConnState,
-    ) -> Choice {
+    ) -> RouteChoice {
         let consistency = mode.unwrap_or_else(|| state.consistency_of(command));
         let own = match Route::of(command, consistency) {
             // A standby holds no eventual writes. In a replica of Redis the log must refuse the
@@ -59,20 +65,22 @@ impl Router {
             && may_piggyback(len, runs, state)
             && adapt_to_log(command, runs, state);
         if piggybacks {
-            Choice { route: Route::through_log(state), own_route: Some(own) }
+            RouteChoice { route: Route::through_log(state), own_route: Some(own) }
         } else {
-            Choice { route: own, own_route: None }
+            RouteChoice { route: own, own_route: None }
         }
     }
 
-    /// Notes that the latest blind writes have taken a commit in another group.
+    /// Notes that the latest blind writes have needed a commit in another Raft group.
     pub fn note_forwarded_stamp(&mut self, has_more_input: bool, state: &ConnState) {
         self.forwarded_stamp_end = has_more_input.then_some(state.profile.commands);
     }
 
-    /// True if a blind write counts as an update, on which later commands can piggyback. In another
-    /// group it takes a commit in any case. A run of nothing but blind writes stays as it is,
-    /// because that goes to all groups at once.
+    /// True if a blind write should go through the log, so that later commands can piggyback on it.
+    ///
+    /// That holds only for a key of another group, where the write needs a commit in any case. A
+    /// run of nothing but blind writes keeps its route, because such a run goes to all groups at
+    /// once.
     #[inline]
     fn is_update(
         &self,
@@ -96,20 +104,21 @@ impl Router {
     }
 }
 
-/// True if an eventual read or blind write goes through the log with a write before it. It has to
-/// wait for that commit anyway, and by its own route the next write would wait too.
-pub(crate) fn may_piggyback(len: usize, runs: &RunQueue, state: &ConnState) -> bool {
+/// True if an eventual read or blind write may share the commit of an earlier write. The command
+/// must wait for that commit anyway, and on its own route it would also hold up the next write.
+pub(super) fn may_piggyback(len: usize, runs: &RunQueue, state: &ConnState) -> bool {
     state.overlaps_runs() && runs.may_follow_write(Route::through_log(state), len)
 }
 
-/// Lets an eventual command see the node's undrained writes in the log. False if it cannot.
+/// Adapts an eventual command so that, in the log, it sees this node's stamped writes that are not
+/// committed yet. False if that is impossible.
 fn adapt_to_log(command: &mut Command<'_>, runs: &RunQueue, state: &ConnState) -> bool {
     let (database, Command::DbSize(_)) = command.without_database() else {
-        // The log gets only the undrained writes to keys that a command names.
+        // The log gets those writes only for the keys that a command names.
         return matches!(command.scope(), Scope::NamedKeys);
     };
     let in_flight: usize = runs.iter().map(|run| run.piggybacked.sizes).sum();
-    // Among groups, no single log has the count.
+    // With several groups, no single log has the count.
     let fits = in_flight < EVENTUAL_SIZES_MAX && !state.node.has_groups;
     if fits {
         *command = InDatabase::eventual_size(database).into();
@@ -117,9 +126,9 @@ fn adapt_to_log(command: &mut Command<'_>, runs: &RunQueue, state: &ConnState) -
     fits
 }
 
-/// True if a WATCH may go through the log. Among groups, only one after a write does: a run of
-/// reads may be forwarded as a whole.
-pub(crate) fn may_log_watch(
+/// True if a WATCH may go through the log. With several groups, it may only after a write, because
+/// a run of reads may be forwarded as a whole.
+pub(super) fn may_log_watch(
     mode: Option<Consistency>,
     len: usize,
     runs: &RunQueue,

@@ -1,4 +1,7 @@
-//! The part of a session that gathers scripts into a [`Job`], and writes the replies of the job.
+//! Scripts cannot travel in a write batch, because the Lua interpreter must run them first. So the
+//! connection gathers pipelined scripts in a run (batch of commands), and hands the run over as one
+//! [`Job`] with a *step* for each command. This file adds scripts to the run, makes the job, and
+//! turns the job's result into replies.
 
 use nodesync_base::types::{Consistency, NodeId, Outcome};
 use nodesync_commands::table::Reply;
@@ -6,7 +9,7 @@ use nodesync_protocol::command::{CommandSpec, JobStep};
 use nodesync_protocol::script_calls::job::{Job, JobEnd};
 use nodesync_protocol::server::audit::AuditEvent;
 
-use super::Taken;
+use super::RequestStatus;
 use super::router::may_piggyback;
 use crate::connection::Connection;
 use crate::connection::replies::WriteResults;
@@ -16,13 +19,13 @@ const OVERDUE: &str = "TRYAGAIN other scripts, or writes to its keys, have kept 
                        running: the command was not done";
 
 impl Connection {
-    /// Adds the first request in the input, which is about scripts, to the run.
+    /// Adds the first request in the input, a script command such as EVAL, to the run.
     pub(super) fn join_script(
         &mut self,
         len: usize,
         spec: &'static CommandSpec,
         step: Result<JobStep, Reply>,
-    ) -> Taken {
+    ) -> RequestStatus {
         let step =
             match step.and_then(|step| step.admitted(self.state.profile.database, &self.state)) {
                 Ok(step) => step,
@@ -40,7 +43,7 @@ impl Connection {
         };
         let must_wait = self.runs.current().has_commands() && self.runs.expects_long_replies();
         if must_wait || !self.runs.current_mut().push_step(step, route, len, &self.state) {
-            return Taken::NotYet;
+            return RequestStatus::NotYet;
         }
         if let Some(call) = piggybacked {
             self.runs.current_mut().note_piggybacked_call(call, len, &self.state);
@@ -56,8 +59,8 @@ impl Connection {
         self.job_of(0).expect("the run has scripts")
     }
 
-    /// The run at this position as a job, even if it has no script. `None` for a scan, for a batch
-    /// that was too long to keep, and while another job has its scripts.
+    /// The run at position `at` of the queue as a job, even if the run has no script. `None` for a
+    /// scan, for a batch that was too long to keep, and while another job has the run's scripts.
     pub(crate) fn job_of(&mut self, at: usize) -> Option<Job> {
         self.runs.job_of(at, self.long.reserved_bytes(), &self.state)
     }

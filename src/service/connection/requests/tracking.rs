@@ -1,25 +1,27 @@
-//! CLIENT TRACKING among requests in flight. An invalidation too many does no harm, but a missing
-//! one does. So the node begins to track when ON is read, and stops only when OFF has its turn.
-//! Options that ON replaces hold beside the new ones until ON has its turn.
+//! CLIENT TRACKING in a pipeline should not have to wait for the replies to earlier requests.
+//!
+//! A needless invalidation does no harm, but a missing one does. So the node begins to track as
+//! soon as ON is parsed, and stops only when the reply to OFF is due. If ON replaces options, the
+//! old and the new options both apply until the reply to ON is due.
 
 use nodesync_commands::table::Reply;
 use nodesync_protocol::command::{
     CommandSpec, CommandSpecExt, HandlerResponse, NodeRequest, TABLE,
 };
 
-use super::Taken;
+use super::RequestStatus;
 use crate::connection::Connection;
 use crate::connection::runs::deferred::Action;
 
-/// The node keeps at most this many replaced options of a connection, …
+/// The most sets of replaced options that the node keeps for a connection.
 const FORMER_MAX: usize = 64;
 
-/// … each with at most this many bytes of prefixes.
+/// Replaced options are kept only if their prefixes have at most this many bytes.
 const FORMER_PREFIX_BYTES_MAX: usize = 1 << 10;
 
 impl Connection {
     /// Takes a CLIENT TRACKING that follows unanswered requests.
-    pub(super) fn track_ahead(&mut self, len: usize, spec: &'static CommandSpec) -> Taken {
+    pub(super) fn track_ahead(&mut self, len: usize, spec: &'static CommandSpec) -> RequestStatus {
         let args = self.reader.request();
         let wanted = match spec.run(args, &mut self.state, TABLE) {
             Ok(HandlerResponse::Submit(NodeRequest::Track(wanted), _)) => wanted,
@@ -34,28 +36,29 @@ impl Connection {
             self.state.ending_tracking = ending;
             return self.defer(len, Some(spec), Action::EndTracking(number));
         };
-        // Only `launch_early` can ask out of turn.
+        // Only `launch_early` can pass a request to the node before that request's turn.
         if !self.runs.has_others() {
-            return Taken::NotYet;
+            return RequestStatus::NotYet;
         }
         let Some(former) = held.filter(|held| !wanted.covers(held)) else {
             self.defer(len, Some(spec), Action::Reply(Reply::OK));
-            return Taken::Ask(NodeRequest::Track(Some(wanted)));
+            return RequestStatus::Ask(NodeRequest::Track(Some(wanted)));
         };
         let bytes: usize = former.prefixes.iter().flatten().map(|prefix| prefix.len()).sum();
         if self.state.former_trackings >= FORMER_MAX || bytes > FORMER_PREFIX_BYTES_MAX {
-            return Taken::NotYet;
+            return RequestStatus::NotYet;
         }
         self.defer(len, Some(spec), Action::EndFormerTracking);
-        Taken::Ask(NodeRequest::TrackAhead(wanted))
+        RequestStatus::Ask(NodeRequest::TrackAhead(wanted))
     }
 
-    /// Takes the node's answer to the question that [`Connection::launch_early`] has asked.
-    pub(crate) fn finish_tracking(&mut self, question: NodeRequest, answer: Reply) {
+    /// Takes the node's answer to the CLIENT TRACKING that [`Connection::launch_early`] has passed
+    /// on.
+    pub(super) fn finish_tracking(&mut self, request: NodeRequest, answer: Reply) {
         if answer == Reply::OK {
             self.state.former_trackings +=
-                usize::from(matches!(question, NodeRequest::TrackAhead(_)));
-            if let NodeRequest::Track(Some(wanted)) | NodeRequest::TrackAhead(wanted) = question {
+                usize::from(matches!(request, NodeRequest::TrackAhead(_)));
+            if let NodeRequest::Track(Some(wanted)) | NodeRequest::TrackAhead(wanted) = request {
                 self.state.set_tracking(Some(wanted));
             }
         } else if let Some(deferred) =

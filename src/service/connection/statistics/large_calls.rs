@@ -1,5 +1,6 @@
-//! The large requests and replies of a session, for COMMANDLOG. All this runs only while the node
-//! measures its commands.
+//! COMMANDLOG lists the commands whose request or reply is large. This file finds them: a request
+//! is measured when it is parsed, and a reply when its last part is written. The code runs only
+//! while the node logs large commands or counts hot keys.
 
 use std::time::Duration;
 
@@ -11,13 +12,14 @@ use nodesync_protocol::connection::state::ConnState;
 use super::reparse::for_each_request;
 use super::slow_calls::may_hold_password;
 
+/// The entry for COMMANDLOG. `None` if the request may hold a password.
 fn large_call(request: Args<'_>, part: LargePart, len: usize) -> Option<SlowCall> {
     let call = || SlowCall::new(request.rest(0), request.count(), Duration::ZERO);
     (!may_hold_password(without_mode(request)))
         .then(|| SlowCall { large: Some((part, len)), ..call() })
 }
 
-/// Notes those of the answered `requests` whose replies are large. With `goes_on`, the last reply
+/// Logs each of the answered `requests` whose reply is large. `goes_on` is true if the last reply
 /// is only partly written.
 pub(crate) fn note_large_replies(state: &mut ConnState, requests: &[u8], goes_on: bool) {
     let [_, len_min] = state.server_info.config.large_bytes_min();
@@ -37,7 +39,7 @@ pub(crate) fn note_large_replies(state: &mut ConnState, requests: &[u8], goes_on
     });
 }
 
-/// Notes a request, if it is large. Its bytes may be gone by its reply.
+/// Logs a request if it is large. This cannot wait for the reply: the bytes may be gone by then.
 #[cold]
 pub(crate) fn note_large_request(state: &mut ConnState, request: Args<'_>) {
     let [len_min, _] = state.server_info.config.large_bytes_min();
@@ -47,8 +49,8 @@ pub(crate) fn note_large_request(state: &mut ConnState, request: Args<'_>) {
     }
 }
 
-/// Counts a further part of the latest reply. It has `added` this many bytes. With `goes_on`,
-/// it is not the last part.
+/// Counts a further part of the latest reply, with `added` bytes. `goes_on` is true if more parts
+/// follow.
 pub(crate) fn note_reply_part(state: &mut ConnState, added: usize, goes_on: bool) {
     let calls = &mut state.calls;
     if let Some((_, len)) = calls.replying.as_mut().and_then(|call| call.large.as_mut()) {

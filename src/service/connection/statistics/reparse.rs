@@ -1,5 +1,6 @@
-//! Answered requests, read a second time from the receive buffer for SLOWLOG, MONITOR and HOTKEYS.
-//! So a session copies nothing for these while no client uses them.
+//! SLOWLOG, COMMANDLOG and HOTKEYS need the words of answered requests, but a copy of each request
+//! would slow down every client. So this file parses the requests a second time, from their
+//! received bytes, when they are needed. It also extracts the keys and costs that HOTKEYS counts.
 
 use std::time::Duration;
 
@@ -12,7 +13,7 @@ use nodesync_protocol::framing::{Protocol, inline, line};
 /// A longer key is counted under its first bytes. This bounds the memory of the node's tables.
 const NAME_BYTES_MAX: usize = 1 << 10;
 
-/// The requests have passed the limits already.
+/// No limits: the first parse has checked them.
 const UNBOUNDED: RequestLimits = RequestLimits {
     arguments_max: usize::MAX,
     value_bytes_max: usize::MAX,
@@ -22,7 +23,7 @@ const UNBOUNDED: RequestLimits = RequestLimits {
     survives_long_words: false,
 };
 
-/// Notes the keys of the settled `requests`, which have taken this long together.
+/// Records for HOTKEYS the keys of the answered `requests`, which share the time `took` equally.
 pub(crate) fn note_uses(
     calls: &mut CallCounter,
     requests: &[u8],
@@ -38,7 +39,7 @@ pub(crate) fn note_uses(
     });
 }
 
-/// The use by a request that has taken this long, and whose reply has this length.
+/// The keys of one request, with its time and its network bytes.
 fn key_use(request: Args<'_>, took: Duration, reply_bytes: usize) -> Option<KeyUse> {
     let args = command::without_mode(request);
     let spec = command::find(args.at(0))?.named(args);
@@ -48,19 +49,19 @@ fn key_use(request: Args<'_>, took: Duration, reply_bytes: usize) -> Option<KeyU
     }
     let name = |key: &[u8]| key[..key.len().min(NAME_BYTES_MAX)].into();
     let keys = spec.key_words(args, args.count()).map(|(word, _)| name(args.at(word)));
-    // A client that waits for an element is no load.
+    // The time for which a client is blocked is no load on the node.
     let took = if spec.may_block() { Duration::ZERO } else { took };
     Some(KeyUse {
         keys: keys.collect(),
-        // Most reads are too short for the clock of a turn, and must still count.
+        // Most reads are too short for the clock, which is read once per turn. They must still
+        // count.
         micros: u64::try_from(took.as_micros()).unwrap_or(u64::MAX).max(1),
         bytes: (request.end() + "\r\n".len() + reply_bytes) as u64,
     })
 }
 
-/// Calls a function for each request in `bytes`. They were parsed before, and each has at least one
-/// word.
-pub(crate) fn for_each_request(
+/// Calls `visit` for each request in `bytes` that has a word. The requests must be valid.
+pub(super) fn for_each_request(
     mut bytes: &[u8],
     protocol: Protocol,
     mut visit: impl FnMut(Args<'_>),

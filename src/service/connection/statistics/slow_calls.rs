@@ -1,5 +1,8 @@
-//! The requests of a slow run as calls for SLOWLOG. All have taken the run's time. Their
-//! fingerprints let the node find out which of them has caused it (`commands/timing.rs`).
+//! Makes the candidates for SLOWLOG from a slow *run*, a batch of pipelined commands.
+//!
+//! The connection knows only the time of the whole run, so every call gets that time. The node
+//! times the execution of commands that may be slow. A *fingerprint*, which both sides compute,
+//! lets the node match an execution with its call (`commands/timing.rs`).
 
 use std::time::Duration;
 
@@ -11,8 +14,9 @@ use nodesync_protocol::framing::Protocol;
 
 use super::reparse::for_each_request;
 
-/// The calls of the `requests` of a run: the latest `count`, and all that may have caused its time.
-/// Its first EXEC has also executed the `earlier` requests.
+/// The calls among a run's `requests` that SLOWLOG may need: the latest `count`, and all that may
+/// have caused the delay. `earlier` has the requests that earlier runs queued for this run's first
+/// EXEC.
 pub(crate) fn slow_calls(
     earlier: Option<&QueuedRequests>,
     requests: &[u8],
@@ -40,7 +44,7 @@ pub(crate) fn slow_calls(
     calls
 }
 
-/// Makes calls of successive requests.
+/// Turns successive requests into calls, and follows MULTI and EXEC among them.
 struct CallReader {
     took: Duration,
     /// The length of the requests since MULTI. `None` outside of a transaction.
@@ -48,7 +52,8 @@ struct CallReader {
 }
 
 impl CallReader {
-    /// The call of a request that may have been timed, or that `is_wanted` anyway.
+    /// The call for a request that is wanted, was timed or ends a transaction. `None` for other
+    /// requests, and if the request may hold a password.
     fn read(&mut self, request: Args<'_>, is_wanted: bool) -> Option<SlowCall> {
         let inner = command::without_mode(request);
         let mut in_multi = InMulti::No;
@@ -56,7 +61,8 @@ impl CallReader {
         if command::calls(request, "multi") {
             self.queued_bytes = Some(0);
         } else if command::calls(request, "exec") || command::calls(request, "discard") {
-            // The store goes by the encoded commands, which may be longer than their requests.
+            // The store times a transaction by its encoded length, which may exceed that of the
+            // requests.
             let is_long = self.queued_bytes.take() >= Some(TIMED_TRANSACTION_BYTES / 4);
             in_multi = InMulti::End;
             fingerprint = is_long.then_some(Fingerprint::EXEC);
@@ -73,7 +79,7 @@ impl CallReader {
     }
 }
 
-pub(crate) fn may_hold_password(args: Args<'_>) -> bool {
+pub(super) fn may_hold_password(args: Args<'_>) -> bool {
     ["auth", "hello", "acl", "config"].iter().any(|name| command::calls(args, name))
         || command::secrets_from(args).is_some()
 }

@@ -1,5 +1,9 @@
-//! The reply to an EXEC, which is made of the outcomes of its store commands and of the commands
-//! that the session executes afterwards. A run has one for each of its transactions.
+//! The reply to EXEC has one element for each queued command, but the store executes only some of
+//! those commands. The connection executes the others (PING, PUBLISH, …) after the store has
+//! answered. This file merges both kinds of results in the order of the queue.
+//!
+//! A queued command may need a request to the node. The reply then pauses, and resumes with the
+//! answer.
 
 use bytes::Bytes;
 use nodesync_base::types::{Database, Failure, Outcome, Unknown, Unserved};
@@ -16,23 +20,23 @@ pub(crate) fn discarded_for_oom(why: Unserved) -> Reply {
     Reply::error(format!("EXECABORT Transaction discarded because of: OOM {why}"))
 }
 
-/// A queued command.
+/// A command between MULTI and EXEC. Each variant has the command's name, for the statistics.
 #[derive(Debug)]
 pub(crate) enum Item {
     /// A command that the store executes.
     Store(&'static str, ReplyShape),
-    /// A command that the interpreter of scripts executes. EXEC takes its step.
+    /// A command that the Lua interpreter executes. EXEC moves the step into the transaction's job.
     Script(&'static str, Option<JobStep>),
-    /// A command with wrong arguments, and its error.
+    /// A command whose reply is known already, such as the error for wrong arguments.
     Reply(&'static str, Reply),
-    /// A command that the session executes.
-    Session {
+    /// A command that the connection executes.
+    Connection {
         spec: &'static CommandSpec,
         request: Vec<u8>,
         words: Vec<Span>,
-        /// The length of the written keys before it.
+        /// The offset in [`ExecReply::written_keys`] of the keys that later commands write.
         keys_len: usize,
-        /// True if the transaction's job has a step at its position.
+        /// True if the transaction's job has a step at this command's position.
         has_step: bool,
     },
 }
@@ -40,18 +44,18 @@ pub(crate) enum Item {
 impl Item {
     /// True for a PUBLISH whose message is not known to be sent.
     pub fn publishes(&self) -> bool {
-        matches!(self, Item::Session { spec, .. } if spec.publishes())
+        matches!(self, Item::Connection { spec, .. } if spec.publishes())
     }
 
-    /// Replaces the command by the reply from its job or its entry.
+    /// Replaces the command by the reply from its job or its log entry.
     fn take_reply(&mut self, reply: Reply) {
         match *self {
             Item::Store(name, _) | Item::Script(name, _) => *self = Item::Reply(name, reply),
-            // Null leaves the command to the session. Another group skips a message in this way.
-            Item::Session { spec, .. } if reply != Reply::Null => {
+            // Null leaves the command to the connection. Another group skips a message in this way.
+            Item::Connection { spec, .. } if reply != Reply::Null => {
                 *self = Item::Reply(spec.name, reply)
             }
-            Item::Session { .. } | Item::Reply(..) => {}
+            Item::Connection { .. } | Item::Reply(..) => {}
         }
     }
 }
@@ -61,25 +65,27 @@ impl Item {
 pub(crate) struct ExecReply {
     /// The commands without a reply.
     items: std::vec::IntoIter<Item>,
-    /// The length of their words.
+    /// The length of the requests that the items keep.
     words_len: usize,
     /// The encoded keys that the transaction writes after its first query.
     written_keys: Bytes,
-    /// The database at EXEC, which a later SELECT may have left. `None` for a barrier.
+    /// The database at EXEC, which a later SELECT may have left. `None` if the transaction is a
+    /// barrier.
     database: Option<Database>,
     outcomes: std::vec::IntoIter<Outcome>,
     replies: Vec<Reply>,
-    /// The epoch of its watched keys. It differs for each transaction of a connection.
+    /// The epoch of the watched keys. It differs for each transaction of a connection.
     pub epoch: u64,
-    /// Set while its command names a WATCH instead of the states.
+    /// Set while the EXEC command names a WATCH in flight instead of the states of its keys.
     pub pending: Option<Box<LateStates>>,
     /// The database of the later requests, if the transaction is executed.
     pub selects: Option<Database>,
-    /// The number of messages that its run carries. Without a script they follow all commands.
+    /// The number of PUBLISH messages that go through the log with the transaction. Without a
+    /// script, their outcomes follow all others.
     pub carried: usize,
-    /// True if the session can execute it by itself, should the log refuse it.
+    /// True if the connection can execute the transaction by itself, should the log refuse it.
     pub is_local: bool,
-    /// True if it stands for a PUBLISH outside of MULTI.
+    /// True if the transaction stands for a PUBLISH outside of MULTI.
     pub is_implicit: bool,
 }
 
@@ -93,7 +99,7 @@ impl ExecReply {
         ExecReply { items: items.into_iter(), words_len, written_keys, database, ..Self::default() }
     }
 
-    /// The reply to a carried PUBLISH, which is the only item.
+    /// The reply to a PUBLISH that goes through the log. `items` holds only that PUBLISH.
     pub fn of_publish(items: Vec<Item>, len: usize, database: Database) -> ExecReply {
         let reply = ExecReply::new(items, len, Bytes::new(), Some(database));
         ExecReply { carried: 1, is_local: true, is_implicit: true, ..reply }
@@ -104,7 +110,7 @@ impl ExecReply {
         self.database.is_none()
     }
 
-    /// True if it has a message that its run does not carry.
+    /// True if the transaction has a message that the connection must send, not the log.
     pub fn publishes(&self) -> bool {
         self.carried == 0 && self.items().iter().any(Item::publishes)
     }
@@ -114,19 +120,19 @@ impl ExecReply {
         size_of::<ExecReply>() + size_of_val(self.items()) + self.words_len
     }
 
-    /// Takes the replies of its job. Then no item needs an outcome.
-    /// Returns the error of EXEC if a [`JobStep::Protect`] has aborted the job.
+    /// Takes the replies of the transaction's job, after which no item needs an outcome. Returns
+    /// the error of EXEC if a [`JobStep::Protect`] has aborted the job.
     pub fn take_replies(&mut self, replies: Vec<Reply>) -> Option<Reply> {
         let has_step = |item: &&mut Item| {
             matches!(
                 item,
-                Item::Store(..) | Item::Script(..) | Item::Session { has_step: true, .. }
+                Item::Store(..) | Item::Script(..) | Item::Connection { has_step: true, .. }
             )
         };
         for (item, reply) in self.items.as_mut_slice().iter_mut().filter(has_step).zip(replies) {
-            // A script may return any error, so only the steps of the session's commands count.
+            // A script may return any error, so only the step of a connection's command can abort.
             let is_abort = reply.error_code().is_some_and(|code| code == "EXECABORT");
-            if is_abort && matches!(item, Item::Session { .. }) {
+            if is_abort && matches!(item, Item::Connection { .. }) {
                 return Some(reply);
             }
             item.take_reply(reply);
@@ -134,7 +140,7 @@ impl ExecReply {
         None
     }
 
-    /// Decides its SELECT, unless a later one has superseded that.
+    /// Applies or drops the transaction's SELECT, unless a later SELECT has superseded it.
     pub fn settle_database(&self, is_executed: bool, state: &mut ConnState) {
         if let Some(database) = self.selects.filter(|_| state.selecting.contains(&self.epoch)) {
             state.selecting.start = self.epoch + 1;
@@ -144,7 +150,7 @@ impl ExecReply {
         }
     }
 
-    /// True if the transaction is certainly executed after this outcome.
+    /// True if `outcome` means that the transaction certainly counts as executed.
     fn is_executed(&self, outcome: &Outcome) -> bool {
         match outcome {
             Outcome::Failed(Failure::Unserved(Unserved::Unknown(_))) => false,
@@ -153,8 +159,8 @@ impl ExecReply {
         }
     }
 
-    /// Continues after the store has executed the transaction, with `outcome`. Returns the reply to
-    /// EXEC, or a question that must be answered first.
+    /// Begins the reply with the store's `outcome`. Returns the reply to EXEC, or a request that
+    /// the node must answer first.
     pub fn finish(&mut self, mut outcome: Outcome, state: &mut ConnState) -> HandlerResponse {
         let is_executed = self.is_executed(&outcome);
         if is_executed && matches!(outcome, Outcome::Failed(_)) {
@@ -198,12 +204,12 @@ impl ExecReply {
         self.items.as_slice()
     }
 
-    /// Adds the answer to a question.
+    /// Adds the node's answer to the request that has paused the reply.
     pub fn answer(&mut self, reply: Reply) {
         self.replies.push(reply);
     }
 
-    /// Continues the reply to EXEC. Returns the reply, or the next question.
+    /// Continues the reply to EXEC. Returns the reply, or the next request to the node.
     pub fn resume(&mut self, state: &mut ConnState) -> HandlerResponse {
         state.follow_users();
         let ExecReply { items, outcomes, replies, written_keys, database, is_implicit, .. } = self;
@@ -215,12 +221,12 @@ impl ExecReply {
                     None => (name, Reply::Unserved(Unknown::ResultLost.into())),
                 },
                 Item::Script(name, _) => (name, Reply::Unserved(Unknown::ResultLost.into())),
-                Item::Session { spec, request, words, keys_len, .. } => {
+                Item::Connection { spec, request, words, keys_len, .. } => {
                     match run(spec, Args::new(&request, &words), *database, state) {
                         Ok(HandlerResponse::Now(reply, _)) | Err(reply) => (spec.name, reply),
-                        Ok(HandlerResponse::Submit(mut question, _)) => {
-                            add_later_keys(&mut question, written_keys, keys_len);
-                            return HandlerResponse::Submit(question, ReplyShape::Exec);
+                        Ok(HandlerResponse::Submit(mut submitted, _)) => {
+                            add_later_keys(&mut submitted, written_keys, keys_len);
+                            return HandlerResponse::Submit(submitted, ReplyShape::Exec);
                         }
                     }
                 }
@@ -235,13 +241,14 @@ impl ExecReply {
     }
 }
 
+/// Executes a queued command that needs no store. `database` is the database at EXEC.
 fn run(
     spec: &'static CommandSpec,
     args: Args<'_>,
     database: Option<Database>,
     state: &mut ConnState,
 ) -> Result<HandlerResponse, Reply> {
-    // Only the last SELECT counts, and `settle_database` has dealt with that.
+    // Only the last SELECT counts, and `settle_database` has applied it.
     if database.is_some() && spec.name == "select" {
         return Ok(HandlerResponse::plain(Reply::OK));
     }

@@ -1,12 +1,13 @@
-//! The reads of a transaction that run after its entry, and not at their position: no entry may
-//! read an index or the feed of changes. EXEC is refused if a later command could change the result
-//! of such a read.
+//! A log entry may not read a search index or the feed of changes. So within a transaction, such a
+//! read runs *late*: after the whole transaction, not at its position. This file refuses EXEC if a
+//! later command of the transaction could change the result of a late read.
 //!
-//! Only the definition of an index tells which keys concern a query. This node's copy may be old,
-//! so EXEC first has each query checked that a write follows (`service/search/position.rs`).
+//! Only the definition of an index tells which keys concern a query, and this node's copy of the
+//! *catalog* of definitions may be stale. So EXEC first requests a *check* of each query that a
+//! write follows (`service/search/position.rs`).
 //!
-//! The writes of a script are known only when it runs. So the job gets a [`JobStep::Protect`] at
-//! the position of the query, with the prefixes that the check has found.
+//! The writes of a script are known only when the script runs. So the transaction's job gets a
+//! [`JobStep::Protect`] at the query's position, with the key prefixes that the check has found.
 
 use std::collections::BTreeMap;
 use std::mem;
@@ -22,10 +23,10 @@ use nodesync_commands::{
 use nodesync_protocol::command::{CommandSpec, JobStep, NodeRequest, SearchCall};
 use nodesync_protocol::connection::state::ConnState;
 
-/// The most changes of the catalog that a check repeats.
+/// The most changes of the catalog that a check replays.
 const CHANGES_MAX: usize = 1_024;
 
-/// The groups whose commands all refuse a key of another type.
+/// The command groups whose commands all refuse a key of another type.
 const TYPED_GROUPS: [&str; 9] =
     ["json", "stream", "hyperloglog", "timeseries", "bf", "cf", "cms", "topk", "tdigest"];
 
@@ -33,14 +34,14 @@ const TYPED_GROUPS: [&str; 9] =
 #[derive(Debug, Default)]
 pub(crate) struct LateReads {
     /// Each query that is not checked yet, with its first position.
-    queries: BTreeMap<QueuedQuery, Position>,
-    /// The length of the names of their indexes.
+    queries: BTreeMap<QueuedQuery, QueryPosition>,
+    /// The total length of the index names in `queries`.
     index_names_len: usize,
     /// The number of commands before the last script that may write.
     last_script: Option<usize>,
     /// For each checked query before that script, by its position: the prefixes of its index.
     protected: BTreeMap<usize, Vec<Bytes>>,
-    /// The encoded changes of the catalog, and the flushes that clear it.
+    /// The encoded changes of the catalog, and the flushes that clear the catalog.
     changes: Vec<u8>,
     change_count: usize,
     /// The encoded keys of database 0 that are written after the first query.
@@ -49,11 +50,12 @@ pub(crate) struct LateReads {
     shared: Option<(Bytes, Bytes)>,
     /// True after a write whose effects are not known before it runs.
     has_opaque_write: bool,
-    /// True after `CHANGES SINCE $`. Its position would skip the later writes.
+    /// True after `CHANGES SINCE $`. The position that it returns would skip the later writes.
     has_feed_position: bool,
-    /// The name of a query by labels. Any key may become one of its series.
+    /// The name of a queued time series query by labels. Any key may become one of its series.
     label_query: Option<&'static str>,
-    /// The name of the query whose check is under way, and the number of commands before it.
+    /// The name of the query whose check is in flight, and the number of commands before that
+    /// query.
     checked: (&'static str, usize),
     refusal: Option<Reply>,
 }
@@ -62,27 +64,27 @@ pub(crate) struct LateReads {
 struct QueuedQuery {
     name: &'static str,
     index: Bytes,
-    /// The length of the changes before it.
+    /// The length of the encoded catalog changes before the query.
     changes_len: usize,
 }
 
 /// The position of a query in its transaction.
 #[derive(Debug)]
-struct Position {
-    /// The number of commands before it.
+struct QueryPosition {
+    /// The number of commands before the query.
     item: usize,
-    /// The length of the written keys before it.
+    /// The length of the encoded keys that are written before the query.
     keys_len: usize,
 }
 
 impl LateReads {
-    /// The length of its copies.
+    /// The memory of the copied changes, keys and queries.
     pub fn bytes(&self) -> usize {
-        let queries = tree_bytes::<(QueuedQuery, Position)>(self.queries.len());
+        let queries = tree_bytes::<(QueuedQuery, QueryPosition)>(self.queries.len());
         self.changes.len() + self.keys.len() + queries + self.index_names_len
     }
 
-    /// The capacity of its lists that no copy has touched yet.
+    /// The capacity of the lists that no copy has touched yet.
     pub fn untouched_bytes(&self) -> usize {
         [&self.changes, &self.keys].map(|list| list.capacity() - list.len()).iter().sum()
     }
@@ -97,8 +99,8 @@ impl LateReads {
         self.shared.map(|(_, keys)| keys).unwrap_or_default()
     }
 
-    /// Notes a queued command that the session executes, after `item` others.
-    pub fn note_session(&mut self, item: usize, spec: &CommandSpec, args: Args<'_>) {
+    /// Notes a queued command that the connection executes, after `item` other commands.
+    pub fn note_connection_command(&mut self, item: usize, spec: &CommandSpec, args: Args<'_>) {
         let word = match spec.name {
             "changes" => return self.has_feed_position |= args.is(2, "$"),
             name if LabelQuery::has_name(name.as_bytes()) => return self.label_query = Some(name),
@@ -111,11 +113,11 @@ impl LateReads {
         let query = QueuedQuery { name: spec.name, index, changes_len: self.changes.len() };
         self.queries.entry(query).or_insert_with_key(|query| {
             self.index_names_len += query.index.len();
-            Position { item, keys_len: self.keys.len() }
+            QueryPosition { item, keys_len: self.keys.len() }
         });
     }
 
-    /// Notes a queued store command, which was read from `args` in this database.
+    /// Notes a queued store command, which was parsed from `args` in this database.
     pub fn note_store(
         &mut self,
         command: &Command<'_>,
@@ -142,7 +144,7 @@ impl LateReads {
                 self.refuse_any_query();
             }
             _ if self.queries.is_empty() || !may_change(command, spec, &["hash", "json"]) => {}
-            // Its keys may be in two databases.
+            // The two keys may be in different databases.
             Command::Move(Move { from, to, .. }) => {
                 self.note_key(to);
                 if spec.name != "copy" {
@@ -164,17 +166,18 @@ impl LateReads {
     pub fn note_script(&mut self, item: usize, state: &ConnState) {
         self.has_opaque_write = true;
         self.last_script = Some(item);
-        // No prefix bounds the keys that concern these two reads.
+        // No key prefix limits the keys that concern a query by labels, or the feed.
         if let Some(name) = self.label_query.or(self.has_feed_position.then_some("changes")) {
             self.refusal = Some(refusal(name));
         }
-        // The job may go to another group, which must know the step.
+        // The job may go to another group, which must be new enough to know `JobStep::Protect`.
         if state.node.has_groups && !state.node.level.rules().protects_documents {
             self.refuse_any_query();
         }
     }
 
-    /// The step of the job for the command at this position, if it is a query before a script.
+    /// Takes the [`JobStep::Protect`] of the command at position `item`, if that is a query before
+    /// a script.
     pub fn take_step(&mut self, item: usize) -> Option<JobStep> {
         self.protected.remove(&item).map(JobStep::Protect)
     }
@@ -196,12 +199,12 @@ impl LateReads {
         }
     }
 
-    /// The next check that EXEC needs. An error is the reason for which it is refused.
+    /// The next check that EXEC needs, or the error with which EXEC is refused.
     pub fn next_check(&mut self, state: &ConnState) -> Result<Option<NodeRequest>, Reply> {
         if let Some(refusal) = self.refusal.take() {
             return Err(refusal);
         }
-        while let Some((query, Position { item, keys_len })) = self.queries.pop_first() {
+        while let Some((query, QueryPosition { item, keys_len })) = self.queries.pop_first() {
             let QueuedQuery { name, index, changes_len } = query;
             let (changes, keys) = self.shared.get_or_insert_with(|| {
                 (mem::take(&mut self.changes).into(), mem::take(&mut self.keys).into())
@@ -226,13 +229,15 @@ impl LateReads {
         Ok(None)
     }
 
-    /// Takes the answer to that check.
+    /// Takes the answer to the latest check: the prefixes of the index, or null for a conflict.
     pub fn take_answer(&mut self, answer: Reply) {
         let (name, item) = self.checked;
         match answer {
             Reply::Array(prefixes) if self.last_script > Some(item) => {
                 let prefixes = prefixes.iter().filter_map(|prefix| match prefix {
-                    Reply::Bulk(it) if reads_documents(name) => Some(Bytes::copy_from_slice(it)),
+                    Reply::Bulk(prefix) if reads_documents(name) => {
+                        Some(Bytes::copy_from_slice(prefix))
+                    }
                     _ => None,
                 });
                 self.protected.insert(item, prefixes.collect());
@@ -244,10 +249,10 @@ impl LateReads {
     }
 }
 
-/// Gives a query the written keys from `start` on. Another client may have given the name of its
-/// index to another one since the check.
-pub(crate) fn add_later_keys(question: &mut NodeRequest, keys: &Bytes, start: usize) {
-    if let NodeRequest::Search(call) = question
+/// Gives a query the written keys from offset `start` on. Since the check, another client may have
+/// given the name of the query's index to a different index.
+pub(super) fn add_later_keys(request: &mut NodeRequest, keys: &Bytes, start: usize) {
+    if let NodeRequest::Search(call) = request
         && start < keys.len()
         && reads_documents(call.row.name)
     {
@@ -255,8 +260,8 @@ pub(crate) fn add_later_keys(question: &mut NodeRequest, keys: &Bytes, start: us
     }
 }
 
-/// True if a command may create, change or remove a value of one of these types. Each has the name
-/// of its group of commands.
+/// True if a command may create, change or remove a value of one of these `types`. A type is named
+/// by its command group.
 fn may_change(command: &Command<'_>, spec: &CommandSpec, types: &[&str]) -> bool {
     use Command::{
         Append, BitField, EditCollection, GetDel, IncrBy, IncrByFloat, IncrEx, LMove, PopFirst,

@@ -1,10 +1,10 @@
-//! The transaction of a connection: the commands between MULTI and EXEC, and the keys of WATCH.
+//! The commands between MULTI and EXEC must take effect atomically, and only if no key of WATCH has
+//! changed. So the connection queues them here, and EXEC proposes them as one command of the log.
 //!
-//! A store command is queued in its encoded form, so that EXEC proposes all of them as one
-//! operation. Other commands (PING, PUBLISH, …) are queued as words, and run in order when EXEC is
-//! answered. Some of them need an answer of the node, so the reply to EXEC may take several steps.
-//! A transaction with a script becomes a job instead, whose steps are its scripts and its store
-//! commands. `late_reads.rs` refuses a transaction in which that order could falsify a query.
+//! A store command is queued in its encoded form. Other commands (PING, PUBLISH, …) are queued as
+//! words, and run in order after the store has answered. `late_reads.rs` refuses a transaction in
+//! which that delay could change a query's result. A transaction with a script becomes a *job* for
+//! the Lua interpreter instead, with a *step* for each script and each store command.
 //!
 //! As in Redis, the whole transaction fails if a command does not exist, has too few arguments or
 //! finds no memory. Other wrong arguments fail only their own command.
@@ -13,12 +13,12 @@
 //!
 //! 1. WATCH is a strong read of versions (`src/store/read/records.rs:states`), which `watch` keeps.
 //! 2. After MULTI, `push_store` encodes and queues each command.
-//!    `src/service/connection/requests/exec.rs:exec` makes one command of all, which travels like a
-//!    SET.
-//! 3. `src/store/apply/transaction.rs:exec` does nothing if `are_as_watched` finds another version.
+//! 3. `src/service/connection/requests/exec.rs:exec` joins them into one command, which travels
+//!    like a SET.
+//! 4. `src/store/apply/transaction.rs:exec` does nothing if `are_as_watched` finds another version.
 //!    Otherwise the commands write into a stage of their own, and
-//!    `src/store/apply/transaction.rs:publish` shows all records at one moment.
-//! 4. `src/service/connection/transaction/exec_reply.rs:finish` makes one reply.
+//!    `src/store/apply/transaction.rs:publish` makes all records visible atomically.
+//! 5. `src/service/connection/transaction/exec_reply.rs:finish` makes one reply.
 
 pub mod exec_reply;
 mod late_reads;
@@ -45,7 +45,8 @@ use self::watched::{CHANGED, Watched};
 
 const QUEUED: Reply = Reply::Simple("QUEUED");
 
-/// Every member keeps the states of a named WATCH, so one with more keys gets no name.
+/// A WATCH with more keys gets no [`WatchId`]. The id lets a pipelined EXEC refer to a WATCH in
+/// flight, but every member of the Raft group must keep the states of such a WATCH.
 const NAMED_KEYS_MAX: usize = 64;
 
 /// A connection's transaction, from WATCH to EXEC.
@@ -56,21 +57,21 @@ const NAMED_KEYS_MAX: usize = 64;
 pub(crate) struct Transaction {
     watched: Watched,
     /// The commands since MULTI.
-    queue: Option<Queue>,
+    queue: Option<CommandQueue>,
 }
 
 #[derive(Debug, Default)]
-struct Queue {
+struct CommandQueue {
     /// Encoded commands of the store.
     commands: Vec<u8>,
     items: Vec<Item>,
     /// The memory of the items, without the bytes that `words_len` counts.
     item_bytes: usize,
-    /// The length of all other commands.
+    /// The length of the commands that are not in `commands`, and of the events for the audit log.
     words_len: usize,
     /// True if a command could not be queued: then EXEC fails.
     is_spoiled: bool,
-    /// The error for which the commands were dropped.
+    /// The error of EXEC, if the commands were dropped for lack of memory.
     dropped_for: Option<&'static str>,
     /// The rights with which the commands were checked.
     user: Arc<User>,
@@ -83,7 +84,9 @@ struct Queue {
 
 /// The database in which the open transaction ends, if the connection may be in another one.
 fn selected(state: &ConnState) -> Option<Database> {
-    state.queued_database.filter(|it| *it != state.profile.database || !state.selecting.is_empty())
+    state
+        .queued_database
+        .filter(|queued| *queued != state.profile.database || !state.selecting.is_empty())
 }
 
 impl Transaction {
@@ -116,14 +119,14 @@ impl Transaction {
         self.queue.as_ref().map_or(&[], |queue| &queue.items)
     }
 
-    /// Those commands, to replace one by its reply.
+    /// The commands since MULTI, so that a command can be replaced by its reply.
     pub fn items_mut(&mut self) -> &mut [Item] {
         self.queue.as_mut().map_or(&mut [], |queue| &mut queue.items)
     }
 
     /// Keeps the event of the command that is queued next, until EXEC.
     pub fn audit_next(&mut self, event: AuditEvent) {
-        // A request that had to wait comes here again.
+        // A request that had to wait is parsed again, but must leave only one event.
         if let Some(queue) = &mut self.queue
             && queue.audited.last().is_none_or(|(position, _)| *position < queue.items.len())
         {
@@ -132,17 +135,17 @@ impl Transaction {
         }
     }
 
-    /// True if it keeps such events.
+    /// True if the transaction keeps events for the audit log.
     pub fn is_audited(&self) -> bool {
         self.queue.as_ref().is_some_and(|queue| !queue.audited.is_empty())
     }
 
-    /// Takes these events.
+    /// Takes the events for the audit log, with the positions of their commands.
     pub fn take_audited(&mut self) -> Vec<(usize, AuditEvent)> {
         self.queue.as_mut().map(|queue| std::mem::take(&mut queue.audited)).unwrap_or_default()
     }
 
-    /// True if EXEC makes a job.
+    /// True if a script command is queued, so that EXEC makes a job.
     pub fn has_script(&self) -> bool {
         let is_script = |item: &Item| matches!(item, Item::Script(..));
         self.queue.as_ref().is_some_and(|queue| queue.items.iter().any(is_script))
@@ -163,14 +166,14 @@ impl Transaction {
         !self.watched.is_empty()
     }
 
-    /// Handles a step that needs only the queue. An error is the reply. WATCH outside of a
-    /// transaction and EXEC also need the store.
+    /// Executes MULTI, DISCARD or UNWATCH, or refuses a WATCH after MULTI. Both `Ok` and `Err` hold
+    /// the reply. EXEC and any other WATCH need the store, and do not come here.
     pub fn take(&mut self, step: TransactionStep, state: &mut ConnState) -> Result<Reply, Reply> {
         match (step, &mut self.queue) {
             (TransactionStep::Multi, None) => {
-                self.queue = Some(Queue {
+                self.queue = Some(CommandQueue {
                     user: Arc::clone(state.profile.user.rights()),
-                    ..Queue::default()
+                    ..CommandQueue::default()
                 });
             }
             (TransactionStep::Multi, Some(_)) => {
@@ -203,7 +206,7 @@ impl Transaction {
     /// The read with which WATCH gets the states of its keys.
     ///
     /// # Errors
-    /// There would be too many watched keys. All of them are a part of the operation that EXEC
+    /// Fails if the watched keys would grow too long: all of them are part of the command that EXEC
     /// proposes.
     pub fn read_watch<'a>(
         &self,
@@ -238,7 +241,8 @@ impl Transaction {
         }
     }
 
-    /// Notes a complete request that gets this error before it joins a run.
+    /// Notes a complete request that gets `error` before it joins a run. The request may be a
+    /// WATCH.
     #[cold]
     pub fn note_refusal(&mut self, request: Args<'_>, error: &Reply) {
         // As in Redis, a WATCH without keys or without the right watches nothing.
@@ -248,8 +252,8 @@ impl Transaction {
         }
     }
 
-    /// Notes a request that is not executed, by its first words. After such a WATCH, the next EXEC
-    /// finds a conflict.
+    /// Notes a request that is not executed. If its first words show a WATCH, the next EXEC finds a
+    /// conflict.
     pub fn note_skipped(&mut self, request: Args<'_>) {
         // After MULTI a WATCH watches nothing in any case.
         if !self.is_open() && calls(without_mode(request), "watch") {
@@ -267,7 +271,7 @@ impl Transaction {
     /// Frees the queued commands. EXEC fails with this reason.
     pub fn drop_queued(&mut self, reason: &'static str) {
         if let Some(queue) = &mut self.queue {
-            *queue = Queue { dropped_for: Some(reason), ..Queue::default() };
+            *queue = CommandQueue { dropped_for: Some(reason), ..CommandQueue::default() };
         }
     }
 
@@ -278,7 +282,7 @@ impl Transaction {
 
     /// The length of the queued commands.
     pub fn queued_len(&self) -> usize {
-        self.queue.as_ref().map_or(0, Queue::len)
+        self.queue.as_ref().map_or(0, CommandQueue::len)
     }
 
     /// The memory of the watched keys.
@@ -293,19 +297,19 @@ impl Transaction {
 
     /// The capacity of the queue that no command has touched yet.
     pub fn untouched_bytes(&self) -> usize {
-        self.queue.as_ref().map_or(0, |Queue { commands, items, late_reads, .. }| {
+        self.queue.as_ref().map_or(0, |CommandQueue { commands, items, late_reads, .. }| {
             let free_items = items.capacity() - items.len();
             let lists = commands.capacity() - commands.len() + late_reads.untouched_bytes();
             lists + free_items * size_of::<Item>()
         })
     }
 
-    /// The watched keys, for a session that is parked outside of a transaction.
+    /// Takes the watched keys of a connection that is parked outside of a transaction.
     pub fn take_watched(&mut self) -> Watched {
         std::mem::take(&mut self.watched)
     }
 
-    /// No open transaction, and these watched keys.
+    /// The state outside of MULTI, with these watched keys.
     pub fn watching(watched: Watched) -> Transaction {
         Transaction { watched, queue: None }
     }
@@ -341,7 +345,7 @@ impl Transaction {
         Ok(QUEUED)
     }
 
-    /// Queues a command about scripts whose request has `len` bytes, or its reply.
+    /// Queues a script command whose request has `len` bytes, or the error in its arguments.
     pub fn push_script(
         &mut self,
         name: &'static str,
@@ -363,8 +367,8 @@ impl Transaction {
         Ok(QUEUED)
     }
 
-    /// Queues a command that the session executes.
-    pub fn push_session(
+    /// Queues a command that the connection executes.
+    pub fn push_connection_command(
         &mut self,
         spec: &'static CommandSpec,
         args: Args<'_>,
@@ -376,22 +380,24 @@ impl Transaction {
             if spec.name == "select" {
                 let selected = database_named(args.at(1), limits).ok();
                 state.queued_database = selected.or(state.queued_database);
-                // Rights may depend on the database, and a wrong number takes the database away.
+                // Rights may depend on the database, and an invalid number leaves the connection
+                // without one.
                 queue.is_barrier |=
                     selected.is_none() || state.is_limited || state.has_lost_database;
             } else if !spec.publishes() {
                 queue.is_barrier |= !spec.may_be_deferred(args, state);
             }
-            queue.late_reads.note_session(queue.items.len(), spec, args);
+            queue.late_reads.note_connection_command(queue.items.len(), spec, args);
             let (request, words) = args.to_owned();
             queue.words_len += request.len();
             let keys_len = queue.late_reads.keys_len();
-            queue.push(Item::Session { spec, request, words, keys_len, has_step: false });
+            queue.push(Item::Connection { spec, request, words, keys_len, has_step: false });
         }
         Ok(QUEUED)
     }
 
-    /// The error with which EXEC fails without the store. The transaction is over then.
+    /// Discards a transaction whose EXEC must fail before it reaches the store, and returns the
+    /// error.
     pub fn abort(&mut self, state: &mut ConnState) -> Option<Reply> {
         let Some(queue) = &self.queue else { return Some(Reply::error("ERR EXEC without MULTI")) };
         // The commands were checked when they were queued.
@@ -423,13 +429,14 @@ impl Transaction {
         reply
     }
 
-    /// True if the user has lost a watched key. The reply to EXEC would tell of its changes.
+    /// True if the user has lost the right to a watched key. EXEC would reveal changes of that key.
     fn watches_forbidden_key(&self, state: &ConnState) -> bool {
         let is_allowed = |stored: &[u8]| {
             let (database, key) = Database::split(stored);
             let mut selectors = state.profile.user.rights().grants.iter();
-            selectors
-                .any(|it| it.allow_database(database) && it.allow_key(key, KeyAccess::default()))
+            selectors.any(|selector| {
+                selector.allow_database(database) && selector.allow_key(key, KeyAccess::default())
+            })
         };
         state.is_limited
             && !self.watched.iter().all(|(stored, state)| state == CHANGED || is_allowed(stored))
@@ -440,19 +447,19 @@ impl Transaction {
         self.queue.as_ref().map_or(&[], |queue| &queue.commands)
     }
 
-    /// The operation that EXEC proposes.
+    /// The command that EXEC proposes.
     pub fn command(&self) -> Exec<'_> {
         Exec { watched: self.watched.iter().collect(), commands: self.commands() }
     }
 
-    /// An upper bound of that operation's length. A buffer that is a byte short would double.
+    /// An upper bound of that command's encoded length. A buffer that is a byte short would double.
     pub fn command_len(&self) -> usize {
         const HEAD_LEN_MAX: usize = 32;
         HEAD_LEN_MAX + self.watched.bytes() + self.commands().len()
     }
 
-    /// The steps of the job that EXEC makes instead, if the transaction has a script.
-    /// `messages` has the encoded command of each PUBLISH, if the job carries them.
+    /// Takes the steps of the job that EXEC makes of a transaction with a script. `messages` has
+    /// the encoded command of each PUBLISH, if the job carries the messages.
     pub fn take_steps(&mut self, messages: Vec<Vec<u8>>) -> Vec<JobStep> {
         let Some(queue) = &mut self.queue else { return Vec::new() };
         let mut messages = messages.into_iter();
@@ -465,12 +472,12 @@ impl Transaction {
                 let encoded = rest[..rest.len() - reader.rest().len()].to_vec();
                 Some(JobStep::Store(QueuedCommand { encoded, shape }))
             }
-            Item::Session { spec, ref mut has_step, .. } if spec.publishes() => {
+            Item::Connection { spec, ref mut has_step, .. } if spec.publishes() => {
                 let encoded = messages.next()?;
                 *has_step = true;
                 Some(JobStep::Store(QueuedCommand { encoded, shape: ReplyShape::Plain }))
             }
-            Item::Session { ref mut has_step, .. } => {
+            Item::Connection { ref mut has_step, .. } => {
                 let step = queue.late_reads.take_step(position)?;
                 *has_step = true;
                 Some(step)
@@ -480,13 +487,13 @@ impl Transaction {
         queue.items.iter_mut().enumerate().filter_map(step).collect()
     }
 
-    /// The watched keys with their states, for that job.
+    /// A copy of the watched keys with their states, for a job.
     pub fn watched(&self) -> Vec<(Key, KeyState)> {
         self.watched.iter().map(|(key, state)| (key.into(), state)).collect()
     }
 }
 
-impl Queue {
+impl CommandQueue {
     #[inline]
     fn push(&mut self, item: Item) {
         self.item_bytes += size_of::<Item>()
@@ -494,7 +501,7 @@ impl Queue {
                 Item::Store(..) => 0,
                 Item::Script(_, step) => step.as_ref().map_or(0, JobStep::list_bytes),
                 Item::Reply(_, reply) => reply.own_bytes(),
-                Item::Session { words, .. } => size_of_val(&words[..]),
+                Item::Connection { words, .. } => size_of_val(&words[..]),
             };
         self.items.push(item);
     }

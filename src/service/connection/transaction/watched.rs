@@ -1,4 +1,9 @@
-//! The keys of WATCH, each with its state at that time.
+//! EXEC must fail if a watched key has changed since its WATCH. So the connection keeps each
+//! watched key with the state (mainly the version) that WATCH has read, and EXEC sends those states
+//! along for the store to compare.
+//!
+//! In a pipeline, EXEC may be sent before its WATCH is answered. The key then has a *pending*
+//! state, which names that WATCH.
 
 use std::collections::BTreeMap;
 
@@ -12,21 +17,22 @@ const KEY_BYTES: usize = 96;
 /// The state of a key whose WATCH has failed. No record has version 0, so EXEC finds a conflict.
 pub(crate) const CHANGED: KeyState = KeyState::Present(Version(0));
 
-/// A WATCH in a run.
+/// An unanswered WATCH in a run (batch of commands).
 #[derive(Debug)]
 pub(crate) struct PendingWatch {
-    /// The number of commands before it.
+    /// The number of the run's commands before the WATCH.
     pub position: usize,
     /// The [`Watched::epoch`] of its keys.
     pub epoch: u64,
-    /// The command, unless the run keeps it out of the log.
+    /// The encoded command, unless the run keeps the WATCH out of the log.
     pub encoded: Vec<u8>,
-    /// True if it takes effect at the moment of the EXEC right after it, which checks no states.
+    /// True if the WATCH takes effect atomically with the EXEC right after it. That EXEC then
+    /// checks no states.
     pub is_absorbed: bool,
 }
 
 impl PendingWatch {
-    /// The command, unless the run keeps it out of the log.
+    /// The decoded command, unless the run keeps the WATCH out of the log.
     pub fn command(&self) -> Option<Watch<'_>> {
         match Command::decode(&mut Reader::new(&self.encoded)) {
             Ok(Command::Watch(watch)) => Some(watch),
@@ -44,7 +50,7 @@ pub(crate) struct LateStates {
 }
 
 impl LateStates {
-    /// Replaces a pending state by the one that its WATCH has found.
+    /// Replaces a pending state by the state that its WATCH has read, or else by [`CHANGED`].
     pub fn fill_in(&self, state: &mut KeyState) {
         let KeyState::Pending(id, nth) = *state else { return };
         let answer = self.answers.iter().find(|(answered, _)| *answered == id);
@@ -57,7 +63,8 @@ impl LateStates {
 pub(crate) struct Watched {
     states: BTreeMap<Vec<u8>, KeyState>,
     bytes: usize,
-    /// Increases when all keys are forgotten. The late answer to an earlier WATCH adds none.
+    /// Increases when all keys are forgotten, so that the late answer to an earlier WATCH adds no
+    /// key.
     pub epoch: u64,
 }
 
@@ -70,14 +77,14 @@ impl Watched {
         }
     }
 
-    /// Watches a key that counts as changed. The empty name stands in for any number of keys.
+    /// Makes the next EXEC find a conflict. The empty name stands in for any number of keys.
     pub fn add_conflict(&mut self) {
         if self.states.insert(Vec::new(), CHANGED).is_none() {
             self.bytes += KEY_BYTES;
         }
     }
 
-    /// Forgets all keys.
+    /// Forgets all keys, and begins a new epoch.
     pub fn clear(&mut self) {
         self.epoch += 1;
         if !self.is_empty() {
@@ -86,17 +93,15 @@ impl Watched {
         }
     }
 
-    /// True if no key is watched.
     pub fn is_empty(&self) -> bool {
         self.states.is_empty()
     }
 
-    /// The keys with their states.
     pub fn iter(&self) -> impl Iterator<Item = (&[u8], KeyState)> {
         self.states.iter().map(|(key, state)| (&key[..], *state))
     }
 
-    /// Their memory.
+    /// The memory of the watched keys.
     pub fn bytes(&self) -> usize {
         self.bytes
     }
