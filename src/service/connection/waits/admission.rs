@@ -100,11 +100,11 @@ impl Hold {
     }
 }
 
-/// `None` if the launched run may begin.
+/// `None` if the launched run may begin. `batch` has the commands of a write.
 #[inline]
-pub(super) fn hold_of_run(conn: &Connection, view: &impl NodeView) -> Option<Hold> {
+pub(super) fn hold_of_run(conn: &Connection, view: &impl NodeView, batch: &[u8]) -> Option<Hold> {
     let (run, kind) = (conn.run(), conn.run().kind());
-    let paused_until = view.paused_until(|| changes_data(view, run, kind));
+    let paused_until = view.paused_until(|| changes_data(view, run, kind, batch));
     Hold::of(conn, view, paused_until, || is_too_early_for_run(view, kind))
 }
 
@@ -113,7 +113,7 @@ pub(crate) fn holds_early_run(view: &impl NodeView, run: &Run, kind: RunKind) ->
     // The flag `no-writes` does not count yet: a run in flight may replace the function.
     let is_write = || match kind {
         RunKind::Script => run.writes_end() > run.answered(),
-        _ => changes_data(view, run, kind),
+        _ => changes_data(view, run, kind, run.unanswered()),
     };
     view.paused_until(is_write).is_some() || is_too_early_for_run(view, kind)
 }
@@ -136,10 +136,10 @@ pub(super) fn hold_of_request(
     Hold::of(conn, view, paused_until, || is_too_early_for_request(view, request))
 }
 
-/// True if CLIENT PAUSE WRITE holds back the run.
-fn changes_data(view: &impl NodeView, run: &Run, kind: RunKind) -> bool {
+/// True if CLIENT PAUSE WRITE holds back the run. `batch` has the commands of a write.
+fn changes_data(view: &impl NodeView, run: &Run, kind: RunKind, batch: &[u8]) -> bool {
     match kind {
-        RunKind::Write => Command::any_changes_data(run.unanswered()),
+        RunKind::Write => Command::any_changes_data(batch),
         RunKind::Stamp => true,
         RunKind::Script => run.job_may_write(|call| has_no_writes(view.store(), call)),
         RunKind::Read | RunKind::LocalRead => false,

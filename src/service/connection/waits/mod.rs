@@ -36,6 +36,7 @@ mod searching;
 mod shell_requests;
 pub mod writing;
 
+use bytes::Bytes;
 use std::mem;
 
 use nodesync_base::clock::Now;
@@ -76,8 +77,11 @@ pub(crate) enum Wait {
     /// The connection closes without a reply.
     Closing,
 
-    /// The oldest run is launched, and begins one of the next four waits once the node admits it.
+    /// The oldest run is launched, and begins its own wait once the node admits it.
     Launched,
+    /// The node has not admitted this batch yet. A long batch has reserved working memory, and must
+    /// not count for `--max-client-memory` too, as it would within its run.
+    HeldWrite(Bytes),
     Read(ReadWait),
     Write(WriteWait),
     Stamp(StampWait),
@@ -118,6 +122,10 @@ impl Wait {
     fn poll(&mut self, conn: &mut Connection, view: &impl NodeView) -> Option<Next> {
         match self {
             Wait::Launched => self.begin_run(conn, view),
+            Wait::HeldWrite(batch) => {
+                let batch = mem::take(batch);
+                self.begin_write(conn, view, batch)
+            }
             Wait::Read(read) => read.poll(conn, view),
             Wait::Write(write) => write.poll(conn, view),
             Wait::Stamp(stamp) => stamp.poll(),
@@ -165,17 +173,17 @@ impl Wait {
     /// Begins the wait of the launched run, unless the node holds it back.
     #[inline]
     fn begin_run(&mut self, conn: &mut Connection, view: &impl NodeView) -> Option<Next> {
-        if let Some(hold) = admission::hold_of_run(conn, view) {
-            return hold.apply_to_run(conn, view);
-        }
         let mut read = match conn.run().kind() {
+            RunKind::Write => {
+                let keep = conn.repeats_keys();
+                let batch = conn.runs.current_mut().take_batch(keep);
+                return self.begin_write(conn, view, batch);
+            }
+            _ if let Some(hold) = admission::hold_of_run(conn, view, &[]) => {
+                return hold.apply_to_run(conn, view);
+            }
             RunKind::Read => ReadWait::Strong,
             RunKind::LocalRead => ReadWait::Local,
-            RunKind::Write => {
-                let (write, next) = WriteWait::begin(conn, view);
-                *self = Wait::Write(write);
-                return next;
-            }
             RunKind::Stamp => {
                 *self = Wait::Stamp(StampWait::new(conn, view));
                 return None;
@@ -187,6 +195,22 @@ impl Wait {
         };
         let next = read.poll(conn, view);
         *self = Wait::Read(read);
+        next
+    }
+
+    #[inline]
+    fn begin_write(
+        &mut self,
+        conn: &mut Connection,
+        view: &impl NodeView,
+        batch: Bytes,
+    ) -> Option<Next> {
+        if let Some(hold) = admission::hold_of_run(conn, view, &batch) {
+            *self = Wait::HeldWrite(batch);
+            return hold.apply_to_run(conn, view);
+        }
+        let (write, next) = WriteWait::begin(conn, view, batch);
+        *self = Wait::Write(write);
         next
     }
 

@@ -31,10 +31,12 @@ pub(crate) enum WriteWait {
 impl WriteWait {
     /// Begins the wait of a run with a write, and returns its first step.
     #[inline]
-    pub fn begin(conn: &mut Connection, view: &impl NodeView) -> (WriteWait, Option<Next>) {
-        let keep = conn.repeats_keys();
-        let run = conn.runs.current_mut();
-        let (commands, eventual) = (run.take_batch(keep), run.is_eventual());
+    pub fn begin(
+        conn: &mut Connection,
+        view: &impl NodeView,
+        commands: Bytes,
+    ) -> (WriteWait, Option<Next>) {
+        let eventual = conn.run().is_eventual();
         view.count(RunKind::Write);
         // Track the keys before the run enters the log, or a change right after its reads would be
         // missed.
