@@ -5,7 +5,7 @@
 //!
 //! The crate is pure: no thread, no lock, no socket, no clock. A node runs it behind one lock and
 //! with real queues (`node/state/core.rs`, `node/frontend`). The simulator runs it under virtual
-//! time (`turns.rs`, `sessions.rs` and `loops.rs` in `sim/node`), and so tests the code that
+//! time (`turns.rs`, `connections.rs` and `loops.rs` in `sim/node`), and so tests the code that
 //! serves clients. The simulator does not run the wait of `--io threads`
 //! (`Core::ask_and_wait` and its `Waiter`), nor the last answers of a node that ends
 //! (`Shell::cancel_all`, `ParkedReads::refuse_all`). The tests of `node` cover these with real
@@ -139,5 +139,5 @@ pub use shell::{AfterStep, FatalError, Request, RequestHandle, Shell, StampedWri
 pub use tracking::{
     ChangeSource, InvalidatedKeys, TrackedKeys, TrackingCounts, TrackingLimits, stale_after,
 };
-pub use wait::{Wait, WaitingForReplicas, held_indexes};
+pub use wait::{ReplicaWait, WaitingForReplicas, held_indexes};
 pub use write_chunks::{CHUNK_WORK_MAX, Withheld, work_done};

@@ -25,7 +25,7 @@ use crate::blocking::pops::{BlockedId, PopState};
 use crate::feed::{Compacted, FeedPage, RedisReplicas};
 use crate::search::{SearchEnd, SearchJob};
 use crate::tracking::ChangeSource;
-use crate::wait::Wait;
+use crate::wait::ReplicaWait;
 
 /// The entry of the log that a client has waited for.
 #[derive(Clone, Copy, Debug)]
@@ -65,7 +65,7 @@ pub enum Signal {
     /// A key has changed.
     Change,
     /// Enough other nodes hold the writes of a WAIT.
-    Replicas(Wait),
+    Replicas(ReplicaWait),
     /// Another client has given back its [`WorkPermit`].
     Permit,
     /// The node has applied entries, or has learned of a new leader, a new feature level or the

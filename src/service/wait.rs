@@ -13,7 +13,7 @@ use nodesync_raft::replica::{RoleName, Status};
 
 /// A WAIT that has not been answered yet.
 #[derive(Clone, Copy, Debug)]
-pub struct Wait {
+pub struct ReplicaWait {
     /// The number of other nodes that must hold the index. With 0, this node's own sync wakes the
     /// client.
     pub replicas: usize,
@@ -23,16 +23,22 @@ pub struct Wait {
     pub deadline: Now,
 }
 
-impl Wait {
+impl ReplicaWait {
     /// Begins to wait for `replicas` other nodes. In Redis a time-out of 0 means for ever; here
     /// `limit` bounds every wait.
-    pub fn new(now: Now, status: &Status, replicas: i64, timeout_ms: u64, limit: Duration) -> Wait {
+    pub fn new(
+        now: Now,
+        status: &Status,
+        replicas: i64,
+        timeout_ms: u64,
+        limit: Duration,
+    ) -> ReplicaWait {
         let wait_max = match timeout_ms {
             0 => limit,
             millis => Duration::from_millis(millis).min(limit),
         };
         let replicas = usize::try_from(replicas).unwrap_or(0).min(status.peers.len());
-        Wait { replicas, index: status.commit, deadline: now + wait_max }
+        ReplicaWait { replicas, index: status.commit, deadline: now + wait_max }
     }
 
     /// The reply, once enough nodes hold the index or the time is over.
@@ -50,7 +56,7 @@ impl Wait {
 /// the other nodes count as for WAIT.
 #[derive(Clone, Copy, Debug)]
 pub struct SyncWait {
-    pub wait: Wait,
+    pub wait: ReplicaWait,
     /// True if this node must have synced the writes too.
     pub is_local: bool,
     /// The highest version of the client's eventual writes. `None` once the log has them all.
@@ -117,7 +123,7 @@ impl<L> Default for WaitingForReplicas<L> {
 
 impl<L> WaitingForReplicas<L> {
     /// Adds a client, or gives it a new goal.
-    pub fn add(&mut self, id: u64, handle: L, wait: &Wait) {
+    pub fn add(&mut self, id: u64, handle: L, wait: &ReplicaWait) {
         self.remove(id);
         let goal = (wait.replicas, wait.index);
         self.clients.insert(id, (handle, goal));
@@ -169,10 +175,10 @@ mod tests {
             Replica::new(Now(0), settings, Recovered::default(), Rng::new(1), &CommandClassifier);
         let status = replica.status();
         for timeout_ms in [0, 1_000, 100_000] {
-            let wait = Wait::new(Now(0), &status, 0, timeout_ms, SECOND);
+            let wait = ReplicaWait::new(Now(0), &status, 0, timeout_ms, SECOND);
             assert_eq!(wait.deadline, Now(0) + SECOND, "{timeout_ms}");
         }
-        let wait = Wait::new(Now(0), &status, 0, 5, SECOND);
+        let wait = ReplicaWait::new(Now(0), &status, 0, 5, SECOND);
         assert_eq!(wait.deadline, Now(5_000));
     }
 
@@ -181,7 +187,7 @@ mod tests {
         let settings = Settings::new(NodeId(1), vec![NodeId(1), NodeId(2), NodeId(3)]);
         let replica =
             Replica::new(Now(0), settings, Recovered::default(), Rng::new(1), &CommandClassifier);
-        let wait = Wait { replicas: 1, index: 3, deadline: Now(0) };
+        let wait = ReplicaWait { replicas: 1, index: 3, deadline: Now(0) };
         let mut sync = SyncWait { wait, is_local: true, undrained: Some(Version(20)) };
         for (oldest, unsynced, commit, durable, expected) in [
             (10, 1, 3, 3, (false, 0)),
@@ -200,13 +206,13 @@ mod tests {
     fn progress_reaches_the_clients_whose_writes_are_held_and_no_other() {
         let mut waiting = WaitingForReplicas::default();
         for (id, replicas, index) in [(1, 1, 10), (2, 2, 10), (3, 1, 12), (4, 2, 8), (5, 3, 1)] {
-            waiting.add(id, id, &Wait { replicas, index, deadline: Now(0) });
+            waiting.add(id, id, &ReplicaWait { replicas, index, deadline: Now(0) });
         }
         assert!(waiting.reached(&[]).is_empty());
         assert_eq!(waiting.reached(&[0, 11, 7]), [1]);
         assert_eq!(waiting.reached(&[0, 11, 8]), [4]);
         // A client that waits again has a new goal.
-        waiting.add(2, 2, &Wait { replicas: 1, index: 13, deadline: Now(0) });
+        waiting.add(2, 2, &ReplicaWait { replicas: 1, index: 13, deadline: Now(0) });
         assert_eq!(waiting.reached(&[0, 12, 12]), [3]);
         assert_eq!(waiting.remove(5), Some(5));
         assert_eq!(waiting.reached(&[Index::MAX; 4]), [2]);

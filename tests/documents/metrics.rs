@@ -222,7 +222,7 @@ fn each_condition_has_one_row() {
 #[test]
 fn each_event_has_one_row() {
     let monitoring = source("src/node/monitoring");
-    let naming = [function(&monitoring, "facts"), function(&monitoring, "vote")].concat();
+    let naming = [function(&monitoring, "fields"), function(&monitoring, "vote")].concat();
     // A field is the first part of a pair in a list. Any other name there is that of an event.
     let mut fields = literals_after(&naming, &["[(", ",(", "|("]);
     let mut events = literals_after(&naming, &["=>(", "{(", ";(", "{"]);

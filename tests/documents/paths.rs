@@ -1,6 +1,7 @@
 //! Files of the project that documents, comments, messages and scripts name: they exist.
 
 use std::fs;
+use std::path::Path;
 
 use crate::assert_none;
 use crate::page::{files_below, root};
@@ -49,16 +50,19 @@ fn names(text: &str) -> Vec<(usize, &str)> {
     names
 }
 
+/// True if a file has this name below `folder`. Each segment of the name may have one pattern.
+fn exists_in(folder: &Path, name: &str) -> bool {
+    let (first, rest) = name.split_once('/').unwrap_or((name, ""));
+    let has_rest = |path: &Path| path.exists() && (rest.is_empty() || exists_in(path, rest));
+    let Some((begin, end)) = first.split_once('*') else { return has_rest(&folder.join(first)) };
+    fs::read_dir(folder).into_iter().flatten().map(Result::unwrap).any(|entry| {
+        let name = entry.file_name().into_string().unwrap();
+        name.starts_with(begin) && name.ends_with(end.trim_matches('*')) && has_rest(&entry.path())
+    })
+}
+
 fn exists(name: &str) -> bool {
-    let (folder, last) = name.rsplit_once('/').unwrap_or(("", name));
-    match last.split_once('*') {
-        Some((begin, end)) => {
-            let entries = fs::read_dir(root().join(folder)).into_iter().flatten();
-            let mut names = entries.map(|entry| entry.unwrap().file_name().into_string().unwrap());
-            names.any(|name| name.starts_with(begin) && name.ends_with(end.trim_matches('*')))
-        }
-        None => root().join(name).exists(),
-    }
+    exists_in(root(), name)
 }
 
 /// Names of files that are not there. Tests invent some, but no pages.

@@ -249,7 +249,7 @@ impl ConnState {
         conn
     }
 
-    /// A connection that has no rights until [`ConnState::act_as`].
+    /// A connection that has no rights until `act_as`.
     pub fn without_user(id: u64, server_info: Arc<ServerInfo>) -> ConnState {
         // Read the revision first. If the users become known in between, the connection then sees a
         // changed revision and looks again.

@@ -85,7 +85,7 @@ impl Connection {
         let unread = self.responder.keep_unread();
         let is_between_replies = !self.runs.owes_replies()
             && !self.responder.writer().is_within_reply()
-            && !self.responder.has_question();
+            && !self.responder.has_node_request();
         // A replica's wait never ends, and a request that waits for memory has not begun.
         let awaits_no_reply =
             matches!(self.wait, Wait::Idle | Wait::Memory) || self.profile().is_replica;

@@ -21,7 +21,7 @@ use crate::completion::ReplyTo;
 use crate::forwarding::rendering::Rendering;
 
 /// A client's request that its own group may be unable to serve. It always gets an
-/// [`Answer`](super::Answer), so it cannot be cancelled. Each variant names its kind of answer
+/// [`Answer`](crate::Answer), so it cannot be cancelled. Each variant names its kind of answer
 /// after the arrow.
 #[derive(Debug)]
 pub enum ForwardedRequest {

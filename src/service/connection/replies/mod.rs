@@ -43,9 +43,9 @@ pub struct Responder {
     /// The results of writes whose replies wait for space in the output, or for the node.
     unreplied: Option<WriteResults>,
     /// The request to the node whose answer the next reply needs, until the connection submits it.
-    question: Option<(NodeRequest, ReplyShape)>,
+    node_request: Option<(NodeRequest, ReplyShape)>,
     /// The transaction that has made the latest request to the node, until the answer comes.
-    asking: Option<Box<ExecReply>>,
+    waiting_exec: Option<Box<ExecReply>>,
     /// True if the output must be sent once no reply waits, before the next request is taken.
     owes_flush: bool,
 }
@@ -70,8 +70,8 @@ impl Responder {
             writer: ReplyWriter::new(bytes_max),
             audited: AuditedRequest::default(),
             unreplied: None,
-            question: None,
-            asking: None,
+            node_request: None,
+            waiting_exec: None,
             owes_flush: false,
         }
     }
@@ -107,7 +107,7 @@ impl Responder {
 
     /// True if the responder holds no output, no result and no request to the node.
     pub(crate) fn is_idle(&self) -> bool {
-        let is_asking = self.question.is_some() || self.asking.is_some();
+        let is_asking = self.node_request.is_some() || self.waiting_exec.is_some();
         let has_output = self.writer.new_len() > 0 || self.writer.has_unread();
         !is_asking && !has_output && !self.has_waiting_replies() && self.audited.is_empty()
     }
@@ -208,44 +208,46 @@ impl Responder {
 
     /// Writes a reply, or keeps the request to the node whose answer the reply needs.
     fn respond(&mut self, response: HandlerResponse, state: &mut ConnState) {
-        debug_assert!(self.question.is_none(), "an earlier reply waits for its answer");
+        debug_assert!(self.node_request.is_none(), "an earlier reply waits for its answer");
         match response {
             HandlerResponse::Now(reply, shape) => self.put_audited(shape, reply, state),
-            HandlerResponse::Submit(question, shape) => self.question = Some((question, shape)),
+            HandlerResponse::Submit(node_request, shape) => {
+                self.node_request = Some((node_request, shape))
+            }
         }
     }
 
     /// True unless the next reply waits for space in the output, or for an answer of the node.
     #[inline]
     fn may_reply(&self) -> bool {
-        !self.writer.is_full() && self.question.is_none()
+        !self.writer.is_full() && self.node_request.is_none()
     }
 
     /// True if the next reply needs a request to the node that is not submitted yet.
     #[inline]
-    pub(crate) fn has_question(&self) -> bool {
-        self.question.is_some()
+    pub(crate) fn has_node_request(&self) -> bool {
+        self.node_request.is_some()
     }
 
     /// Takes the unsubmitted request to the node, with the shape of its reply.
-    pub(crate) fn take_question(&mut self) -> Option<(NodeRequest, ReplyShape)> {
-        self.question.take()
+    pub(crate) fn take_node_request(&mut self) -> Option<(NodeRequest, ReplyShape)> {
+        self.node_request.take()
     }
 
     /// True while the reply to an EXEC waits for an answer.
     pub(crate) fn is_within_exec(&self) -> bool {
-        self.asking.is_some()
+        self.waiting_exec.is_some()
     }
 
     /// Lets the reply to this EXEC take the next answer.
     pub(crate) fn await_answer(&mut self, reply: Box<ExecReply>) {
-        debug_assert!(self.asking.is_none(), "another transaction waits for its answer");
-        self.asking = Some(reply);
+        debug_assert!(self.waiting_exec.is_none(), "another transaction waits for its answer");
+        self.waiting_exec = Some(reply);
     }
 
     /// Takes the node's answer. Outside of a transaction the answer is the reply.
     pub(crate) fn take_answer(&mut self, shape: ReplyShape, answer: Reply, state: &mut ConnState) {
-        let Some(mut reply) = self.asking.take() else {
+        let Some(mut reply) = self.waiting_exec.take() else {
             return self.put_audited(shape, answer, state);
         };
         reply.answer(answer);
@@ -385,7 +387,7 @@ mod tests {
         responder.write_replies(WriteResults::default(), &mut runs, transaction, state);
         assert_eq!(responder.output().take(), b":1\r\n");
 
-        let (_, shape) = responder.take_question().unwrap();
+        let (_, shape) = responder.take_node_request().unwrap();
         responder.take_answer(shape, Reply::Integer(2), state);
         responder.resume(&mut runs, transaction, state);
         assert_eq!(responder.output().take(), b":2\r\n:3\r\n");

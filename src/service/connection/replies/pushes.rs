@@ -112,7 +112,7 @@ impl Connection {
     #[cold]
     pub(crate) fn is_before_requests(&self) -> bool {
         // A transaction that has subscribed sends its confirmation before the first message.
-        let is_asking = self.responder.has_question() || self.responder.is_within_exec();
+        let is_asking = self.responder.has_node_request() || self.responder.is_within_exec();
         !is_asking && !self.state.closing && (self.input_len() > 0 || self.runs.owes_replies())
     }
 

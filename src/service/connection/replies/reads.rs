@@ -55,7 +55,7 @@ impl Connection {
         let Connection { responder, runs, transaction, state, .. } = self;
         // The replies that need no further outcome must not wait for the rest of the run.
         let run = runs.current_mut();
-        if responder.has_question()
+        if responder.has_node_request()
             || !run.finish()
                 && (run.is_deferred_due() || run.has_refusal() || run.is_message_due(state))
         {

@@ -8,15 +8,15 @@ use nodesync_protocol::framing::Protocol;
 use nodesync_protocol::framing::parts::ColdReply;
 
 use crate::connection::Connection;
-use crate::connection::transaction::exec_reply::Item;
+use crate::connection::transaction::exec_reply::QueuedItem;
 use crate::forwarding::rendering::Rendering;
 
 impl Connection {
     /// For each launched command without a reply, how another group may encode that reply.
     pub(crate) fn renderings(&self) -> impl Iterator<Item = Rendering> {
         let mut transactions = self.runs.current().transactions.iter();
-        let queued = |item: &Item| match item {
-            Item::Store(_, shape) => Some(PortableShape::of(*shape)),
+        let queued = |item: &QueuedItem| match item {
+            QueuedItem::Store(_, shape) => Some(PortableShape::of(*shape)),
             _ => None,
         };
         self.runs.current().unanswered_shapes().iter().map(move |shape| match *shape {

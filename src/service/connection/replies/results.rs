@@ -66,7 +66,7 @@ impl Responder {
                 self.send_carried(run, state);
             }
         }
-        if self.question.is_none() && runs.current_mut().finish() {
+        if self.node_request.is_none() && runs.current_mut().finish() {
             return;
         }
         runs.current_mut().skip_answered(start, offset);

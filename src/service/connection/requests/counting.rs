@@ -56,7 +56,7 @@ impl Connection {
     #[inline]
     pub(crate) fn settle(&mut self) {
         let is_waiting = !self.is_idle() || self.state.pause.is_some();
-        if is_waiting || !self.runs.current().is_empty() || self.responder.has_question() {
+        if is_waiting || !self.runs.current().is_empty() || self.responder.has_node_request() {
             return;
         }
         // SLOWLOG can match an execution with its client only after the execution has ended.

@@ -22,17 +22,17 @@ use crate::connection::Connection;
 use crate::connection::runs::RunQueue;
 use crate::connection::runs::run::{Route, Run};
 use crate::connection::transaction::Transaction;
-use crate::connection::transaction::exec_reply::{ExecReply, Item};
+use crate::connection::transaction::exec_reply::{ExecReply, QueuedItem};
 
 /// The log does not carry the messages of a longer request or transaction.
 const CARRIED_BYTES_MAX: usize = 64 << 10;
 
 /// Encodes each PUBLISH among `items` as a command for the log. A refused PUBLISH is replaced by
 /// its reply.
-fn encode_messages(items: &mut [Item], state: &mut ConnState) -> Vec<Vec<u8>> {
+fn encode_messages(items: &mut [QueuedItem], state: &mut ConnState) -> Vec<Vec<u8>> {
     let mut encoded = Vec::new();
     for item in items.iter_mut().filter(|item| item.publishes()) {
-        let Item::Connection { spec, request, words, .. } = item else { continue };
+        let QueuedItem::Connection { spec, request, words, .. } = item else { continue };
         match spec.run(Args::new(request, words), state, TABLE) {
             Ok(HandlerResponse::Submit(NodeRequest::Publish(publication), _)) => {
                 let Publication { is_sharded, ref channel, ref message } = publication;
@@ -43,7 +43,7 @@ fn encode_messages(items: &mut [Item], state: &mut ConnState) -> Vec<Vec<u8>> {
                 unreachable!("PUBLISH makes no other request to the node")
             }
             Ok(HandlerResponse::Now(reply, _)) | Err(reply) => {
-                *item = Item::Reply(spec.name, reply)
+                *item = QueuedItem::Reply(spec.name, reply)
             }
         }
     }
@@ -75,14 +75,14 @@ pub(super) fn carried_messages(
     state: &mut ConnState,
 ) -> Vec<Vec<u8>> {
     let mut messages = Vec::new();
-    if !transaction.items().iter().any(Item::publishes) {
+    if !transaction.items().iter().any(QueuedItem::publishes) {
         return messages;
     }
     let len = transaction.queued_len();
     // A script's messages are sent when the entry is applied, so the entry must carry earlier ones
     // too.
     let mut later = transaction.items().iter().skip_while(|item| !item.publishes());
-    let precedes_script = later.any(|item| matches!(item, Item::Script(..)));
+    let precedes_script = later.any(|item| matches!(item, QueuedItem::Script(..)));
     if precedes_script && state.node.level.rules().orders_messages
         || !transaction.is_barrier(state) && carries_messages(len, needs_store, runs, state)
     {
@@ -105,7 +105,7 @@ impl Connection {
         let args = self.reader.request();
         let (request, words) = args.to_owned();
         let mut items =
-            vec![Item::Connection { spec, request, words, keys_len: 0, has_step: false }];
+            vec![QueuedItem::Connection { spec, request, words, keys_len: 0, has_step: false }];
         let Some(commands) = encode_messages(&mut items, &mut self.state).pop() else {
             let error = spec.run(args, &mut self.state, TABLE);
             return self.reply_now(len, Some(spec), error);

@@ -61,8 +61,8 @@ impl Connection {
         if self.responder.resume(&mut self.runs, &mut self.transaction, &mut self.state) {
             return Some(Next::Flush);
         }
-        if self.responder.has_question()
-            && let Some((request, shape)) = self.responder.take_question()
+        if self.responder.has_node_request()
+            && let Some((request, shape)) = self.responder.take_node_request()
         {
             self.answer_use = AnswerUse::Reply(shape);
             return self.begin_wait(Wait::NodeRequest(Box::new(request)));

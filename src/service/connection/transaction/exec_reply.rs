@@ -22,7 +22,7 @@ pub(crate) fn discarded_for_oom(why: Unserved) -> Reply {
 
 /// A command between MULTI and EXEC. Each variant has the command's name, for the statistics.
 #[derive(Debug)]
-pub(crate) enum Item {
+pub(crate) enum QueuedItem {
     /// A command that the store executes.
     Store(&'static str, ReplyShape),
     /// A command that the Lua interpreter executes. EXEC moves the step into the transaction's job.
@@ -41,21 +41,23 @@ pub(crate) enum Item {
     },
 }
 
-impl Item {
+impl QueuedItem {
     /// True for a PUBLISH whose message is not known to be sent.
     pub fn publishes(&self) -> bool {
-        matches!(self, Item::Connection { spec, .. } if spec.publishes())
+        matches!(self, QueuedItem::Connection { spec, .. } if spec.publishes())
     }
 
     /// Replaces the command by the reply from its job or its log entry.
     fn take_reply(&mut self, reply: Reply) {
         match *self {
-            Item::Store(name, _) | Item::Script(name, _) => *self = Item::Reply(name, reply),
-            // Null leaves the command to the connection. Another group skips a message in this way.
-            Item::Connection { spec, .. } if reply != Reply::Null => {
-                *self = Item::Reply(spec.name, reply)
+            QueuedItem::Store(name, _) | QueuedItem::Script(name, _) => {
+                *self = QueuedItem::Reply(name, reply)
             }
-            Item::Connection { .. } | Item::Reply(..) => {}
+            // Null leaves the command to the connection. Another group skips a message in this way.
+            QueuedItem::Connection { spec, .. } if reply != Reply::Null => {
+                *self = QueuedItem::Reply(spec.name, reply)
+            }
+            QueuedItem::Connection { .. } | QueuedItem::Reply(..) => {}
         }
     }
 }
@@ -64,7 +66,7 @@ impl Item {
 #[derive(Debug, Default)]
 pub(crate) struct ExecReply {
     /// The commands without a reply.
-    items: std::vec::IntoIter<Item>,
+    items: std::vec::IntoIter<QueuedItem>,
     /// The length of the requests that the items keep.
     words_len: usize,
     /// The encoded keys that the transaction writes after its first query.
@@ -91,7 +93,7 @@ pub(crate) struct ExecReply {
 
 impl ExecReply {
     pub fn new(
-        items: Vec<Item>,
+        items: Vec<QueuedItem>,
         words_len: usize,
         written_keys: Bytes,
         database: Option<Database>,
@@ -100,7 +102,7 @@ impl ExecReply {
     }
 
     /// The reply to a PUBLISH that goes through the log. `items` holds only that PUBLISH.
-    pub fn of_publish(items: Vec<Item>, len: usize, database: Database) -> ExecReply {
+    pub fn of_publish(items: Vec<QueuedItem>, len: usize, database: Database) -> ExecReply {
         let reply = ExecReply::new(items, len, Bytes::new(), Some(database));
         ExecReply { carried: 1, is_local: true, is_implicit: true, ..reply }
     }
@@ -112,7 +114,7 @@ impl ExecReply {
 
     /// True if the transaction has a message that the connection must send, not the log.
     pub fn publishes(&self) -> bool {
-        self.carried == 0 && self.items().iter().any(Item::publishes)
+        self.carried == 0 && self.items().iter().any(QueuedItem::publishes)
     }
 
     /// The memory of the commands.
@@ -123,16 +125,18 @@ impl ExecReply {
     /// Takes the replies of the transaction's job, after which no item needs an outcome. Returns
     /// the error of EXEC if a [`JobStep::Protect`] has aborted the job.
     pub fn take_replies(&mut self, replies: Vec<Reply>) -> Option<Reply> {
-        let has_step = |item: &&mut Item| {
+        let has_step = |item: &&mut QueuedItem| {
             matches!(
                 item,
-                Item::Store(..) | Item::Script(..) | Item::Connection { has_step: true, .. }
+                QueuedItem::Store(..)
+                    | QueuedItem::Script(..)
+                    | QueuedItem::Connection { has_step: true, .. }
             )
         };
         for (item, reply) in self.items.as_mut_slice().iter_mut().filter(has_step).zip(replies) {
             // A script may return any error, so only the step of a connection's command can abort.
             let is_abort = reply.error_code().is_some_and(|code| code == "EXECABORT");
-            if is_abort && matches!(item, Item::Connection { .. }) {
+            if is_abort && matches!(item, QueuedItem::Connection { .. }) {
                 return Some(reply);
             }
             item.take_reply(reply);
@@ -200,7 +204,7 @@ impl ExecReply {
     }
 
     /// The commands without a reply.
-    pub fn items(&self) -> &[Item] {
+    pub fn items(&self) -> &[QueuedItem] {
         self.items.as_slice()
     }
 
@@ -215,13 +219,13 @@ impl ExecReply {
         let ExecReply { items, outcomes, replies, written_keys, database, is_implicit, .. } = self;
         for item in items {
             let (name, reply) = match item {
-                Item::Reply(name, reply) => (name, reply),
-                Item::Store(name, shape) => match outcomes.next() {
+                QueuedItem::Reply(name, reply) => (name, reply),
+                QueuedItem::Store(name, shape) => match outcomes.next() {
                     Some(outcome) => (name, state.server_info.limits.reply(shape, outcome)),
                     None => (name, Reply::Unserved(Unknown::ResultLost.into())),
                 },
-                Item::Script(name, _) => (name, Reply::Unserved(Unknown::ResultLost.into())),
-                Item::Connection { spec, request, words, keys_len, .. } => {
+                QueuedItem::Script(name, _) => (name, Reply::Unserved(Unknown::ResultLost.into())),
+                QueuedItem::Connection { spec, request, words, keys_len, .. } => {
                     match run(spec, Args::new(&request, &words), *database, state) {
                         Ok(HandlerResponse::Now(reply, _)) | Err(reply) => (spec.name, reply),
                         Ok(HandlerResponse::Submit(mut submitted, _)) => {

@@ -39,7 +39,7 @@ use nodesync_protocol::connection::state::ConnState;
 use nodesync_protocol::server::audit::AuditEvent;
 use nodesync_protocol::server::info::Limits;
 
-use self::exec_reply::{ExecReply, Item};
+use self::exec_reply::{ExecReply, QueuedItem};
 use self::late_reads::LateReads;
 use self::watched::{CHANGED, Watched};
 
@@ -52,7 +52,8 @@ const NAMED_KEYS_MAX: usize = 64;
 /// A connection's transaction, from WATCH to EXEC.
 ///
 /// Invariants: the queue has one item for each reply of EXEC, and one encoded command for each
-/// [`Item::Store`]. The end of a transaction also forgets the watched keys, and begins a new epoch.
+/// [`QueuedItem::Store`]. The end of a transaction also forgets the watched keys, and begins a new
+/// epoch.
 #[derive(Debug, Default)]
 pub(crate) struct Transaction {
     watched: Watched,
@@ -64,7 +65,7 @@ pub(crate) struct Transaction {
 struct CommandQueue {
     /// Encoded commands of the store.
     commands: Vec<u8>,
-    items: Vec<Item>,
+    items: Vec<QueuedItem>,
     /// The memory of the items, without the bytes that `words_len` counts.
     item_bytes: usize,
     /// The length of the commands that are not in `commands`, and of the events for the audit log.
@@ -115,12 +116,12 @@ impl Transaction {
     }
 
     /// The commands since MULTI.
-    pub fn items(&self) -> &[Item] {
+    pub fn items(&self) -> &[QueuedItem] {
         self.queue.as_ref().map_or(&[], |queue| &queue.items)
     }
 
     /// The commands since MULTI, so that a command can be replaced by its reply.
-    pub fn items_mut(&mut self) -> &mut [Item] {
+    pub fn items_mut(&mut self) -> &mut [QueuedItem] {
         self.queue.as_mut().map_or(&mut [], |queue| &mut queue.items)
     }
 
@@ -147,7 +148,7 @@ impl Transaction {
 
     /// True if a script command is queued, so that EXEC makes a job.
     pub fn has_script(&self) -> bool {
-        let is_script = |item: &Item| matches!(item, Item::Script(..));
+        let is_script = |item: &QueuedItem| matches!(item, QueuedItem::Script(..));
         self.queue.as_ref().is_some_and(|queue| queue.items.iter().any(is_script))
     }
 
@@ -185,7 +186,7 @@ impl Transaction {
             }
             (TransactionStep::Unwatch, None) => self.watched.clear(),
             (TransactionStep::Unwatch, Some(queue)) => {
-                queue.push(Item::Reply("unwatch", Reply::OK));
+                queue.push(QueuedItem::Reply("unwatch", Reply::OK));
                 return Ok(QUEUED);
             }
             (TransactionStep::Watch | TransactionStep::Exec, _) => {
@@ -300,7 +301,7 @@ impl Transaction {
         self.queue.as_ref().map_or(0, |CommandQueue { commands, items, late_reads, .. }| {
             let free_items = items.capacity() - items.len();
             let lists = commands.capacity() - commands.len() + late_reads.untouched_bytes();
-            lists + free_items * size_of::<Item>()
+            lists + free_items * size_of::<QueuedItem>()
         })
     }
 
@@ -331,15 +332,15 @@ impl Transaction {
         let item = match parsed {
             Ok(parsed) if state.may_log(&parsed.command) => {
                 parsed.command.encode(&mut queue.commands);
-                Item::Store(name, parsed.shape)
+                QueuedItem::Store(name, parsed.shape)
             }
             // The other writes must not be done without this one.
             Ok(parsed) if parsed.command.is_write() => {
                 queue.is_spoiled = true;
                 return Err(not_in_transactions_yet());
             }
-            Ok(_) => Item::Reply(name, not_in_transactions_yet()),
-            Err(reply) => Item::Reply(name, reply),
+            Ok(_) => QueuedItem::Reply(name, not_in_transactions_yet()),
+            Err(reply) => QueuedItem::Reply(name, reply),
         };
         queue.push(item);
         Ok(QUEUED)
@@ -360,8 +361,8 @@ impl Transaction {
                 queue.late_reads.note_script(queue.items.len(), state);
             }
             queue.push(match step {
-                Ok(step) => Item::Script(name, Some(step)),
-                Err(reply) => Item::Reply(name, reply),
+                Ok(step) => QueuedItem::Script(name, Some(step)),
+                Err(reply) => QueuedItem::Reply(name, reply),
             });
         }
         Ok(QUEUED)
@@ -391,7 +392,7 @@ impl Transaction {
             let (request, words) = args.to_owned();
             queue.words_len += request.len();
             let keys_len = queue.late_reads.keys_len();
-            queue.push(Item::Connection { spec, request, words, keys_len, has_step: false });
+            queue.push(QueuedItem::Connection { spec, request, words, keys_len, has_step: false });
         }
         Ok(QUEUED)
     }
@@ -464,25 +465,25 @@ impl Transaction {
         let Some(queue) = &mut self.queue else { return Vec::new() };
         let mut messages = messages.into_iter();
         let mut reader = Reader::new(&queue.commands);
-        let step = |(position, item): (usize, &mut Item)| match *item {
-            Item::Script(_, ref mut step) => step.take(),
-            Item::Store(_, shape) => {
+        let step = |(position, item): (usize, &mut QueuedItem)| match *item {
+            QueuedItem::Script(_, ref mut step) => step.take(),
+            QueuedItem::Store(_, shape) => {
                 let rest = reader.rest();
                 Command::decode(&mut reader).expect("the queue holds what was encoded");
                 let encoded = rest[..rest.len() - reader.rest().len()].to_vec();
                 Some(JobStep::Store(QueuedCommand { encoded, shape }))
             }
-            Item::Connection { spec, ref mut has_step, .. } if spec.publishes() => {
+            QueuedItem::Connection { spec, ref mut has_step, .. } if spec.publishes() => {
                 let encoded = messages.next()?;
                 *has_step = true;
                 Some(JobStep::Store(QueuedCommand { encoded, shape: ReplyShape::Plain }))
             }
-            Item::Connection { ref mut has_step, .. } => {
+            QueuedItem::Connection { ref mut has_step, .. } => {
                 let step = queue.late_reads.take_step(position)?;
                 *has_step = true;
                 Some(step)
             }
-            Item::Reply(..) => None,
+            QueuedItem::Reply(..) => None,
         };
         queue.items.iter_mut().enumerate().filter_map(step).collect()
     }
@@ -495,13 +496,13 @@ impl Transaction {
 
 impl CommandQueue {
     #[inline]
-    fn push(&mut self, item: Item) {
-        self.item_bytes += size_of::<Item>()
+    fn push(&mut self, item: QueuedItem) {
+        self.item_bytes += size_of::<QueuedItem>()
             + match &item {
-                Item::Store(..) => 0,
-                Item::Script(_, step) => step.as_ref().map_or(0, JobStep::list_bytes),
-                Item::Reply(_, reply) => reply.own_bytes(),
-                Item::Connection { words, .. } => size_of_val(&words[..]),
+                QueuedItem::Store(..) => 0,
+                QueuedItem::Script(_, step) => step.as_ref().map_or(0, JobStep::list_bytes),
+                QueuedItem::Reply(_, reply) => reply.own_bytes(),
+                QueuedItem::Connection { words, .. } => size_of_val(&words[..]),
             };
         self.items.push(item);
     }

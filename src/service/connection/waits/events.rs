@@ -15,7 +15,7 @@ use crate::connection::{Connection, Next};
 use crate::discovery::sentinel::ELECTION_WAIT_MAX;
 use crate::feed::{ChangesCursor, ChangesProgress, NO_FEED};
 use crate::node_view::{NodeView, Signal};
-use crate::wait::{SyncWait, Wait};
+use crate::wait::{ReplicaWait, SyncWait};
 
 /// The most times that MEMBER repeats its change without an event, within the request time-out.
 const MEMBER_RETRIES: u32 = 20;
@@ -30,7 +30,7 @@ const SAVE_PAUSE: Duration = Duration::from_millis(10);
 /// The event that a command waits for.
 pub(crate) enum AwaitedEvent {
     /// WAIT: enough other nodes hold the writes.
-    Replicas(Wait),
+    Replicas(ReplicaWait),
     /// WAITAOF: enough nodes have synced the writes.
     Syncs(Box<SyncWait>),
     /// INFO: a reader thread has visited all keys.
@@ -47,6 +47,26 @@ pub(crate) enum AwaitedEvent {
 }
 
 impl AwaitedEvent {
+    /// The event of a WAIT.
+    pub fn replicas(conn: &Connection, view: &impl NodeView, count: i64, timeout_ms: u64) -> Self {
+        let (now, status) = (view.now(), view.status());
+        Self::Replicas(ReplicaWait::new(now, &status, count, timeout_ms, conn.request_timeout))
+    }
+
+    /// The event of a WAITAOF.
+    pub fn syncs(
+        conn: &Connection,
+        view: &impl NodeView,
+        is_local: bool,
+        count: i64,
+        timeout_ms: u64,
+    ) -> Self {
+        let (now, status) = (view.now(), view.status());
+        let wait = ReplicaWait::new(now, &status, count, timeout_ms, conn.request_timeout);
+        let undrained = status.undrained.filter(|_| conn.has_stamped).map(|(_, newest)| newest);
+        Self::Syncs(Box::new(SyncWait { wait, is_local, undrained }))
+    }
+
     /// Ends the command if the event has come.
     pub fn poll(&mut self, conn: &mut Connection, view: &impl NodeView) -> Option<Next> {
         match self {
@@ -96,7 +116,7 @@ fn await_syncs(conn: &mut Connection, view: &impl NodeView, sync: &mut SyncWait)
     }
     // If enough replicas have synced, only this node's own sync is missing.
     let replicas = if has_holders { 0 } else { sync.wait.replicas };
-    view.wake_at(&Signal::Replicas(Wait { replicas, ..sync.wait }));
+    view.wake_at(&Signal::Replicas(ReplicaWait { replicas, ..sync.wait }));
     // The event may have come just before the client has registered.
     if sync.synced(&view.status()) != before {
         return None;

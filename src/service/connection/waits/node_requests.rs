@@ -23,7 +23,6 @@ use crate::forwarding::forwarded::{
 use crate::node_view::{NodeView, has_groups};
 use crate::pubsub::notifications::keyspace_topics;
 use crate::shell::Request;
-use crate::wait::{self, SyncWait};
 
 const ONE_GROUP: &str = "ERR this cluster has one group: start another one with --extend";
 
@@ -45,20 +44,10 @@ impl Wait {
         *self = match request {
             NodeRequest::Level => Wait::Level,
             NodeRequest::Wait { replicas, timeout_ms } => {
-                let now = view.now();
-                let status = view.status();
-                let wait =
-                    wait::Wait::new(now, &status, replicas, timeout_ms, conn.request_timeout);
-                Wait::Event(AwaitedEvent::Replicas(wait))
+                Wait::Event(AwaitedEvent::replicas(conn, view, replicas, timeout_ms))
             }
             NodeRequest::WaitAof { is_local, replicas, timeout_ms } => {
-                let now = view.now();
-                let status = view.status();
-                let wait =
-                    wait::Wait::new(now, &status, replicas, timeout_ms, conn.request_timeout);
-                let undrained =
-                    status.undrained.filter(|_| conn.has_stamped).map(|(_, newest)| newest);
-                Wait::Event(AwaitedEvent::Syncs(Box::new(SyncWait { wait, is_local, undrained })))
+                Wait::Event(AwaitedEvent::syncs(conn, view, is_local, replicas, timeout_ms))
             }
             NodeRequest::Info { ref sections, .. }
                 if sections.iter().any(|name| name == "keysizes") =>
