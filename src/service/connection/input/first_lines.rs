@@ -18,8 +18,8 @@ use std::time::Duration;
 use memchr::{memchr, memchr_iter, memmem, memrchr};
 use nodesync_base::types::UnixTime;
 use nodesync_commands::table::Args;
+use nodesync_protocol::ConnState;
 use nodesync_protocol::command::{self, CommandSpec, Handler};
-use nodesync_protocol::connection::state::ConnState;
 use nodesync_protocol::framing::inline::unquote;
 
 /// The most bytes that the node reads ahead.

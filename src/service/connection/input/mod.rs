@@ -8,13 +8,11 @@ mod first_lines;
 use std::time::Duration;
 
 use nodesync_commands::table::{Args, Reply, Span};
-use nodesync_protocol::command;
-use nodesync_protocol::connection::state::ConnState;
-use nodesync_protocol::framing::Protocol;
 use nodesync_protocol::framing::inline::InlineParser;
 use nodesync_protocol::framing::input::{IDLE_BYTES, InputBuffer, KEEP_BYTES};
 use nodesync_protocol::framing::line::{BadLine, LineParser};
 use nodesync_protocol::framing::resp::{BadRequest, DiscardedRequest, Parser, TooLong};
+use nodesync_protocol::{ConnState, Protocol, command};
 
 use self::first_lines::{Detection, ProtocolDetector};
 

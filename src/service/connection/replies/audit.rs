@@ -4,8 +4,7 @@
 
 use nodesync_commands::table::{Args, Reply};
 use nodesync_protocol::command::{CommandSpec, call_event};
-use nodesync_protocol::connection::state::ConnState;
-use nodesync_protocol::server::audit::AuditEvent;
+use nodesync_protocol::{AuditEvent, ConnState};
 
 use crate::connection::transaction::Transaction;
 

@@ -6,8 +6,7 @@
 use nodesync_base::types::{Failure, NodeId, Outcome, Rejected, Unserved};
 use nodesync_commands::table::Reply;
 use nodesync_protocol::admission::check_rights;
-use nodesync_protocol::command::BlockingPop;
-use nodesync_protocol::connection::state::ConnState;
+use nodesync_protocol::{BlockingPop, ConnState};
 
 use super::WriteResults;
 use crate::connection::runs::RunQueue;
@@ -110,12 +109,7 @@ impl Connection {
     pub(crate) fn take_results(&mut self, results: WriteResults) {
         self.long.release();
         self.become_idle();
-        self.responder.write_replies(
-            results,
-            &mut self.runs,
-            &mut self.transaction,
-            &mut self.state,
-        );
+        self.write_replies(results);
     }
 
     /// Ends the wait of a run that has not executed, and answers its commands with this error.

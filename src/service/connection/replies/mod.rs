@@ -16,13 +16,9 @@ pub mod writer;
 
 use nodesync_base::types::{NodeId, Outcome, Rejected, Reserved, Unserved, Value};
 use nodesync_commands::table::{Args, Reply, ReplyShape};
-use nodesync_protocol::command::{CommandSpec, HandlerResponse, NodeRequest};
-use nodesync_protocol::connection::state::ConnState;
-use nodesync_protocol::framing::Protocol;
-use nodesync_protocol::framing::output::Output;
-use nodesync_protocol::framing::parts::ColdReply;
-use nodesync_protocol::framing::push::Push;
+use nodesync_protocol::command::{CommandSpec, HandlerResponse};
 use nodesync_protocol::framing::resp::unserved_text;
+use nodesync_protocol::{ColdReply, ConnState, NodeRequest, Output, Protocol, Push};
 
 use self::audit::AuditedRequest;
 use self::writer::ReplyWriter;
@@ -347,11 +343,9 @@ mod tests {
     use std::sync::Arc;
 
     use nodesync_base::types::Consumer;
+    use nodesync_protocol::ServerInfo;
 
     use super::*;
-    use crate::connection::runs::RunQueue;
-    use crate::connection::runs::deferred::{Action, Deferred};
-    use nodesync_protocol::ServerInfo;
 
     #[test]
     fn a_busy_node_names_the_holder_of_its_working_memory() {
@@ -369,28 +363,5 @@ mod tests {
         assert_eq!(refuse(), format!("{BUSY}\r\n"));
         let _held = memory.force(Consumer::Script, 4 << 20);
         assert_eq!(refuse(), format!("{BUSY} (most reserved memory is held by scripts)\r\n"));
-    }
-
-    #[test]
-    fn a_node_request_holds_up_the_later_replies() {
-        let state = &mut ConnState::new(1, Arc::new(ServerInfo::new(NodeId(1), "1")));
-        state.set_protocol(Protocol::Resp2);
-        state.former_trackings = 1;
-        let mut runs = RunQueue::default();
-        let one = Action::Reply(Reply::Integer(1));
-        let three = Action::Reply(Reply::Integer(3));
-        for action in [one, Action::EndFormerTracking, three] {
-            runs.current_mut().defer(Deferred { action, is_refused: false });
-        }
-        let transaction = &mut Transaction::default();
-        let mut responder = Responder::new(100);
-        responder.write_replies(WriteResults::default(), &mut runs, transaction, state);
-        assert_eq!(responder.output().take(), b":1\r\n");
-
-        let (_, shape) = responder.take_node_request().unwrap();
-        responder.take_answer(shape, Reply::Integer(2), state);
-        responder.resume(&mut runs, transaction, state);
-        assert_eq!(responder.output().take(), b":2\r\n:3\r\n");
-        assert!(!responder.has_waiting_replies() && !runs.owes_replies());
     }
 }

@@ -16,9 +16,7 @@ use std::ops::Range;
 use nodesync_base::types::{Database, Index, Key};
 use nodesync_commands::Command;
 use nodesync_commands::table::ReplyShape;
-use nodesync_protocol::SubscriptionChange;
-use nodesync_protocol::connection::state::ConnState;
-use nodesync_protocol::framing::push::Push;
+use nodesync_protocol::{ConnState, Push, SubscriptionChange};
 
 use crate::connection::Connection;
 use crate::connection::runs::RunQueue;

@@ -14,7 +14,6 @@ use nodesync_base::types::Outcome;
 use nodesync_commands::table::ReplyShape;
 
 use super::WriteResults;
-use super::results::note_watch_outcome;
 use crate::connection::Connection;
 use crate::connection::runs::run::ReadCursor;
 
@@ -38,9 +37,9 @@ impl Connection {
     /// reply must wait for space in the output, or for the node.
     #[inline(always)]
     pub(crate) fn reply_to_read(&mut self, cursor: ReadCursor, outcome: Outcome) -> bool {
-        let Connection { responder, runs, transaction, state, .. } = self;
-        let shape = runs.current_mut().pass_read(cursor);
-        note_watch_outcome(&outcome, runs, transaction);
+        let shape = self.runs.current_mut().pass_read(cursor);
+        self.note_watch_outcome(&outcome);
+        let Connection { responder, runs, state, .. } = self;
         state.calls.look_up(shape, &outcome);
         responder.put(shape, state.server_info.limits.reply(shape, outcome), state);
         let run = runs.current_mut();
@@ -52,14 +51,13 @@ impl Connection {
     #[inline(always)]
     pub(crate) fn end_reads(&mut self) {
         self.become_idle();
-        let Connection { responder, runs, transaction, state, .. } = self;
         // The replies that need no further outcome must not wait for the rest of the run.
-        let run = runs.current_mut();
-        if responder.has_node_request()
+        let run = self.runs.current_mut();
+        if self.responder.has_node_request()
             || !run.finish()
-                && (run.is_deferred_due() || run.has_refusal() || run.is_message_due(state))
+                && (run.is_deferred_due() || run.has_refusal() || run.is_message_due(&self.state))
         {
-            responder.write_replies(WriteResults::default(), runs, transaction, state);
+            self.write_replies(WriteResults::default());
         }
     }
 

@@ -4,8 +4,7 @@
 //! replies, and takes the windows.
 
 use nodesync_commands::table::{PortableShape, ReplyShape};
-use nodesync_protocol::framing::Protocol;
-use nodesync_protocol::framing::parts::ColdReply;
+use nodesync_protocol::{ColdReply, Protocol};
 
 use crate::connection::Connection;
 use crate::connection::transaction::exec_reply::QueuedItem;

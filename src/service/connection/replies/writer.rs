@@ -4,9 +4,8 @@
 
 use nodesync_base::types::{RemoteReply, ReplyId, Reserved, Value};
 use nodesync_commands::table::{Reply, ReplyShape};
-use nodesync_protocol::framing::Protocol;
-use nodesync_protocol::framing::output::Output;
-use nodesync_protocol::framing::parts::{ColdReply, PartialReply};
+use nodesync_protocol::framing::parts::PartialReply;
+use nodesync_protocol::{ColdReply, Output, Protocol};
 
 /// Turns replies into bytes. A long reply is written in parts, as fast as the client reads them.
 ///

@@ -7,9 +7,7 @@ use std::time::Duration;
 
 use nodesync_commands::table::Args;
 use nodesync_protocol::command::{self, CommandSpec};
-use nodesync_protocol::connection::calls::MonitorLine;
-use nodesync_protocol::connection::state::ConnState;
-use nodesync_protocol::framing::Protocol;
+use nodesync_protocol::{ConnState, MonitorLine, Protocol};
 
 use crate::connection::Connection;
 use crate::connection::input::RequestReader;

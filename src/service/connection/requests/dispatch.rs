@@ -14,10 +14,9 @@ use nodesync_protocol::admission::{
     AdmissionError, Call, LevelWait, SHORT_OF_MEMORY, admit, check_level, level_wait, read,
 };
 use nodesync_protocol::command::{
-    BlockingPop, CommandSpec, CommandSpecExt, Handler, HandlerResponse, NodeRequest, TABLE,
-    TransactionStep, calls,
+    CommandSpec, CommandSpecExt, Handler, HandlerResponse, TABLE, TransactionStep, calls,
 };
-use nodesync_protocol::connection::state::ConnState;
+use nodesync_protocol::{BlockingPop, ConnState, NodeRequest};
 
 use super::RequestStatus;
 use super::messages::carries_messages;

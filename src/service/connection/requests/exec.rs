@@ -7,8 +7,8 @@
 
 use nodesync_base::types::{Key, KeyState, Outcome};
 use nodesync_commands::table::Reply;
+use nodesync_protocol::ConnState;
 use nodesync_protocol::command::{self, CommandSpec, Handler, HandlerResponse};
-use nodesync_protocol::connection::state::ConnState;
 use nodesync_protocol::framing::input::KEEP_BYTES;
 
 use super::RequestStatus;

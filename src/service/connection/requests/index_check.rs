@@ -16,10 +16,8 @@ use nodesync_commands::{
     CUTOFFS_ROW, CatalogChange, Command, INDEX_CHECK_ROW, cutoffs_in, cutoffs_words,
     index_check_words,
 };
-use nodesync_protocol::command::{
-    CommandSpec, Handler, NodeRequest, SearchCall, changeable_prefixes,
-};
-use nodesync_protocol::connection::state::ConnState;
+use nodesync_protocol::command::{CommandSpec, Handler, changeable_prefixes};
+use nodesync_protocol::{ConnState, NodeRequest, SearchCall};
 
 use super::RequestStatus;
 use crate::connection::{AnswerUse, Connection};

@@ -11,9 +11,8 @@ use nodesync_base::clock::Now;
 use nodesync_base::types::{ARGUMENT_BYTES, Consistency, REQUEST_COPIES, Shortage};
 use nodesync_commands::table::Reply;
 use nodesync_protocol::command::calls_restore;
-use nodesync_protocol::connection::state::ConnState;
-use nodesync_protocol::server::info::Limits;
 use nodesync_protocol::server::long_requests::RequestPermit;
+use nodesync_protocol::{ConnState, Limits};
 
 use super::RequestStatus;
 use crate::connection::Connection;

@@ -12,10 +12,8 @@
 use nodesync_base::types::Publication;
 use nodesync_commands::table::Args;
 use nodesync_commands::{Command, Exec, Scripted};
-use nodesync_protocol::command::{
-    CommandSpec, CommandSpecExt, HandlerResponse, NodeRequest, TABLE,
-};
-use nodesync_protocol::connection::state::ConnState;
+use nodesync_protocol::command::{CommandSpec, CommandSpecExt, HandlerResponse, TABLE};
+use nodesync_protocol::{ConnState, NodeRequest};
 
 use super::RequestStatus;
 use crate::connection::Connection;

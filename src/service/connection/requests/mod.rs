@@ -58,7 +58,7 @@ impl Connection {
     /// Takes the requests of an idle connection. Returns the front end's next task, or `None` if
     /// the connection has begun a wait.
     pub(super) fn launch_next(&mut self) -> Option<Next> {
-        if self.responder.resume(&mut self.runs, &mut self.transaction, &mut self.state) {
+        if self.resume_replies() {
             return Some(Next::Flush);
         }
         if self.responder.has_node_request()
@@ -147,13 +147,12 @@ impl Connection {
     #[inline(never)]
     fn advance(&mut self) {
         self.save_requests();
-        let Connection { responder, runs, transaction, state, .. } = self;
-        runs.advance(&mut state.calls);
-        let run = runs.current_mut();
+        self.runs.advance(&mut self.state.calls);
+        let run = self.runs.current_mut();
         if run.phase.is_open() && run.messages > 0 && !run.needs_majority() {
             run.bypass_log();
         }
-        responder.write_replies(WriteResults::default(), runs, transaction, state);
+        self.write_replies(WriteResults::default());
     }
 
     /// Takes the first request in the input.

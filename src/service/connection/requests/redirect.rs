@@ -5,9 +5,8 @@
 use nodesync_base::types::groups::key_slot;
 use nodesync_commands::table::{Args, ReplyShape};
 use nodesync_protocol::admission::{Call, admit};
-use nodesync_protocol::command::{HandlerResponse, NodeRequest};
-use nodesync_protocol::connection::state::ConnState;
-use nodesync_protocol::server::shard::ShardQuery;
+use nodesync_protocol::command::HandlerResponse;
+use nodesync_protocol::{ConnState, NodeRequest, ShardQuery};
 
 use crate::connection::runs::RunQueue;
 use crate::connection::transaction::Transaction;

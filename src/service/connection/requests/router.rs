@@ -8,7 +8,7 @@
 use nodesync_base::types::groups::key_slot;
 use nodesync_base::types::{Consistency, Database};
 use nodesync_commands::{Command, InDatabase, Scope};
-use nodesync_protocol::connection::state::ConnState;
+use nodesync_protocol::ConnState;
 
 use crate::connection::runs::RunQueue;
 use crate::connection::runs::run::{Route, stays_out_of_log};

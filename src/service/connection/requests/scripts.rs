@@ -5,9 +5,8 @@
 
 use nodesync_base::types::{Consistency, NodeId, Outcome};
 use nodesync_commands::table::Reply;
-use nodesync_protocol::command::{CommandSpec, JobStep};
-use nodesync_protocol::script_calls::job::{Job, JobEnd};
-use nodesync_protocol::server::audit::AuditEvent;
+use nodesync_protocol::command::CommandSpec;
+use nodesync_protocol::{AuditEvent, Job, JobEnd, JobStep};
 
 use super::RequestStatus;
 use super::router::may_piggyback;

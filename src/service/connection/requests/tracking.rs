@@ -5,9 +5,8 @@
 //! old and the new options both apply until the reply to ON is due.
 
 use nodesync_commands::table::Reply;
-use nodesync_protocol::command::{
-    CommandSpec, CommandSpecExt, HandlerResponse, NodeRequest, TABLE,
-};
+use nodesync_protocol::NodeRequest;
+use nodesync_protocol::command::{CommandSpec, CommandSpecExt, HandlerResponse, TABLE};
 
 use super::RequestStatus;
 use crate::connection::Connection;

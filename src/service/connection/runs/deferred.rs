@@ -7,8 +7,8 @@
 //! REPLY change exactly the replies after them, and PUBLISH follows the commit of earlier writes.
 
 use nodesync_commands::table::{Reply, Span};
+use nodesync_protocol::Push;
 use nodesync_protocol::command::{CommandSpec, CommandSpecExt};
-use nodesync_protocol::framing::push::Push;
 
 use crate::connection::transaction::exec_reply::ExecReply;
 

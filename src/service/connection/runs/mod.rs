@@ -17,9 +17,7 @@ use std::{iter, mem};
 use nodesync_base::types::{Key, KeyState};
 use nodesync_commands::Watch;
 use nodesync_protocol::connection::calls::CallCounter;
-use nodesync_protocol::connection::state::ConnState;
-use nodesync_protocol::script_calls::caller::Caller;
-use nodesync_protocol::script_calls::job::Job;
+use nodesync_protocol::{Caller, ConnState, Job};
 
 use self::in_flight::Chain;
 use self::reply_sizes::{REPLY_BYTES_MAX, ValueSize, reply_bytes};

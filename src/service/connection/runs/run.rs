@@ -23,9 +23,8 @@ use nodesync_base::types::{Consistency, Key, UnixTime, Write};
 use nodesync_commands::table::{ParsedCommand, ReplyShape};
 use nodesync_commands::{Command, Exec, Watch};
 use nodesync_protocol::connection::calls::RunCalls;
-use nodesync_protocol::connection::state::ConnState;
-use nodesync_protocol::connection::tracking::RunKeys;
 use nodesync_protocol::framing::input::{IDLE_BYTES, KEEP_BYTES};
+use nodesync_protocol::{ConnState, RunKeys};
 
 pub(crate) use self::launched::ReadCursor;
 use self::rest::{Piggybacked, Piggybacking, Refusal, Section, Splitting};

@@ -6,8 +6,7 @@ use std::time::Duration;
 
 use nodesync_commands::table::Args;
 use nodesync_protocol::command::without_mode;
-use nodesync_protocol::connection::slow_call::{LargePart, SlowCall};
-use nodesync_protocol::connection::state::ConnState;
+use nodesync_protocol::{ConnState, LargePart, SlowCall};
 
 use super::reparse::for_each_request;
 use super::slow_calls::may_hold_password;

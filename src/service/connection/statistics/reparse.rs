@@ -5,10 +5,10 @@
 use std::time::Duration;
 
 use nodesync_commands::table::Args;
-use nodesync_protocol::command;
-use nodesync_protocol::connection::calls::{CallCounter, KeyUse};
+use nodesync_protocol::connection::calls::CallCounter;
 use nodesync_protocol::framing::resp::{Parser, RequestLimits};
-use nodesync_protocol::framing::{Protocol, inline, line};
+use nodesync_protocol::framing::{inline, line};
+use nodesync_protocol::{KeyUse, Protocol, command};
 
 /// A longer key is counted under its first bytes. This bounds the memory of the node's tables.
 const NAME_BYTES_MAX: usize = 1 << 10;

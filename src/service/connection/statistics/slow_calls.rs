@@ -9,8 +9,8 @@ use std::time::Duration;
 use nodesync_commands::table::Args;
 use nodesync_commands::{Fingerprint, TIMED_TRANSACTION_BYTES};
 use nodesync_protocol::command::{self, Handler};
-use nodesync_protocol::connection::slow_call::{InMulti, QueuedRequests, SlowCall};
-use nodesync_protocol::framing::Protocol;
+use nodesync_protocol::connection::slow_call::QueuedRequests;
+use nodesync_protocol::{InMulti, Protocol, SlowCall};
 
 use super::reparse::for_each_request;
 

@@ -3,11 +3,13 @@
 use nodesync_base::types::{Level, Outcome, Rejected};
 use nodesync_commands::Command;
 use nodesync_commands::table::{level_is_unknown, not_allowed_yet};
-use nodesync_protocol::{Limits, NodeRequest, Reply};
+use nodesync_protocol::{Limits, NodeRequest, Protocol, Reply};
 
 use super::{connect, receive};
 use crate::connection::Next;
+use crate::connection::replies::WriteResults;
 use crate::connection::requests::long_request::IN_USE;
+use crate::connection::runs::deferred::{Action, Deferred};
 use crate::connection::testing::Stop;
 use crate::connection::transaction::watched::CHANGED;
 use crate::node_view::RunKind;
@@ -26,6 +28,25 @@ fn requests_that_came_together_ask_for_the_level_once() {
         let Reply::Error(text) = error else { unreachable!() };
         assert_eq!(connection.output().take(), format!("-{text}\r\n").repeat(2).as_bytes());
     }
+}
+
+#[test]
+fn a_node_request_holds_up_the_later_replies() {
+    let mut connection = connect(Limits::default());
+    connection.state.set_protocol(Protocol::Resp2);
+    connection.state.former_trackings = 1;
+    let reply = |number| Action::Reply(Reply::Integer(number));
+    for action in [reply(1), Action::EndFormerTracking, reply(3)] {
+        connection.runs.current_mut().defer(Deferred { action, is_refused: false });
+    }
+    connection.write_replies(WriteResults::default());
+    assert_eq!(connection.output().take(), b":1\r\n");
+
+    assert!(matches!(connection.next_without_node(), Stop::NodeRequest(_)));
+    connection.finish_ask(Reply::Integer(2));
+    assert!(matches!(connection.next_without_node(), Stop::Next(Next::Read)));
+    assert_eq!(connection.output().take(), b":2\r\n:3\r\n");
+    assert!(!connection.has_waiting_replies() && !connection.runs.owes_replies());
 }
 
 #[test]

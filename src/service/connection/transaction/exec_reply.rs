@@ -9,8 +9,8 @@ use bytes::Bytes;
 use nodesync_base::types::{Database, Failure, Outcome, Unknown, Unserved};
 use nodesync_commands::table::{Args, Reply, ReplyShape, Span};
 use nodesync_protocol::admission::check_rights;
-use nodesync_protocol::command::{CommandSpec, CommandSpecExt, HandlerResponse, JobStep, TABLE};
-use nodesync_protocol::connection::state::ConnState;
+use nodesync_protocol::command::{CommandSpec, CommandSpecExt, HandlerResponse, TABLE};
+use nodesync_protocol::{ConnState, JobStep};
 
 use super::late_reads::add_later_keys;
 use super::watched::LateStates;

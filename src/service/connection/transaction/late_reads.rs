@@ -20,8 +20,8 @@ use nodesync_commands::table::{Args, Reply};
 use nodesync_commands::{
     Command, FlushDb, LabelQuery, Move, POSITION_ROW, SwapDb, When, search_row,
 };
-use nodesync_protocol::command::{CommandSpec, JobStep, NodeRequest, SearchCall};
-use nodesync_protocol::connection::state::ConnState;
+use nodesync_protocol::command::CommandSpec;
+use nodesync_protocol::{ConnState, JobStep, NodeRequest, SearchCall};
 
 /// The most changes of the catalog that a check replays.
 const CHANGES_MAX: usize = 1_024;

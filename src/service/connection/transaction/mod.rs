@@ -32,12 +32,9 @@ use nodesync_commands::table::{Args, ParsedCommand, Reply, ReplyShape, not_in_tr
 use nodesync_commands::{Command, Exec, Watch};
 use nodesync_protocol::admission::databases::{RequestContext, qualify_keys};
 use nodesync_protocol::command::{
-    CommandSpec, CommandSpecExt, JobStep, QueuedCommand, TransactionStep, calls, database_named,
-    without_mode,
+    CommandSpec, CommandSpecExt, TransactionStep, calls, database_named, without_mode,
 };
-use nodesync_protocol::connection::state::ConnState;
-use nodesync_protocol::server::audit::AuditEvent;
-use nodesync_protocol::server::info::Limits;
+use nodesync_protocol::{AuditEvent, ConnState, JobStep, Limits, QueuedCommand};
 
 use self::exec_reply::{ExecReply, QueuedItem};
 use self::late_reads::LateReads;

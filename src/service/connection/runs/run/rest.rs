@@ -15,7 +15,7 @@ use nodesync_base::codec::Reader;
 use nodesync_base::types::{Failure, Outcome, Rejected, UnixTime, Unserved};
 use nodesync_commands::Command;
 use nodesync_commands::table::{Reply, ReplyShape};
-use nodesync_protocol::command::{JobStep, ScriptCall};
+use nodesync_protocol::{JobStep, ScriptCall};
 
 use super::{Route, Run};
 use crate::connection::runs::phase::Phase;

@@ -7,9 +7,7 @@ use nodesync_base::codec::Reader;
 use nodesync_base::types::{Key, KeyState};
 use nodesync_commands::Command;
 use nodesync_commands::table::ReplyShape;
-use nodesync_protocol::command::{JobStep, ScriptCall};
-use nodesync_protocol::connection::state::ConnState;
-use nodesync_protocol::script_calls::job::ReadConsistency;
+use nodesync_protocol::{ConnState, JobStep, ReadConsistency, ScriptCall};
 
 use super::{Route, Run};
 
