@@ -1,6 +1,10 @@
 //! A running node: the threads, channels and sockets around the pure crates.
 //!
 //! Begin with [`Node::start`], which takes a [`config::Config`], and with the map of threads below.
+//! Besides that map, this file has the handle [`Node`] and its orderly stop.
+//!
+//! The *core* is the Raft replica behind one lock. Any thread *steps* it with an input, such as a
+//! message or an *alarm* (a timer's expiry). A *group* is one Raft group of a sharded cluster.
 //!
 //! # Folders
 //!
@@ -74,10 +78,10 @@
 //! | `log` | lines of the log | writes them to standard error | `process/logging.rs` |
 //!
 //! `client-i` and `reader-p` are threads of one pool (`threading/pool.rs`). `log` belongs to the
-//! process and is never joined. `sweep` starts and joins `follow`, which only the leader of a
-//! following cluster has. `search-i`, `index` and `disk-i` start with their first work. All others
-//! are spawned by `lifecycle/startup.rs`. The thread that calls [`Node::run_until_stopped`] waits
-//! for the end.
+//! process and is never joined. `sweep` starts `index-expiry`, and `follow`, which only the leader
+//! of a following cluster has. `search-i`, `index` and `disk-i` start with their first work, and
+//! `replicate-p` with its peer. The start of the node (`lifecycle/startup.rs`) spawns all others.
+//! The thread that calls [`Node::run_until_stopped`] waits for the end.
 //!
 //! ```text
 //!   poll-i, client-i ──┐                    ┌──▶ wal ──────┐ released messages
@@ -202,8 +206,8 @@ const FINISH_MAX: Duration = Duration::from_millis(600);
 /// The bound on that wait if commits are slow. `docker stop` kills a process after 10 s.
 const SLOW_FINISH_MAX: Duration = Duration::from_secs(5);
 
-/// The longest time that a stop waits for the archive to get the last entries, and for each of the
-/// archive's threads to end.
+/// The longest time that a stop waits for the archive (the continuous backup) to get the last
+/// entries, and for each of the archive's threads to end.
 const ARCHIVE_WAIT_MAX: Duration = Duration::from_secs(2);
 
 /// The longest wait for a single node to serve. It may depend on a full disk, or on another group.

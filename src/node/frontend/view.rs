@@ -1,4 +1,10 @@
-//! The node as a client's connection sees it: the core and the store.
+//! A client's connection is a state machine without I/O, which reaches its node only through the
+//! traits of `nodesync_service`. [`ClientView`] implements them for a real node. Most methods only
+//! forward to a part of the node: the store, the client's record, or the *core* (the Raft replica
+//! behind its lock, with the clients that wait for it).
+//!
+//! A *turn* is one pass of an event loop over its ready clients. A *run* is a batch of pipelined
+//! commands of one kind. A `Job` is a client's work for the script thread.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -100,7 +106,9 @@ impl NodeState for ClientView<'_> {
     }
 
     fn awaited(&self) -> Option<Index> {
-        // A new group serves nothing before the entry that brings its layout, whichever that is.
+        // A group that has yet to enter the cluster that it extends (`--extend`) serves nothing.
+        // Any index will do: the entry that brings the layout (which group owns which slots) is not
+        // known.
         self.shared.is_outside().then_some(1).or_else(|| self.shared.core.awaited())
     }
 
@@ -129,7 +137,7 @@ impl StoreReads for ClientView<'_> {
     fn submit_read(&self, job: ReaderJob) {
         let client = Arc::clone(self.client);
         self.shared.readers.stage(job, Box::new(move || client.wake()));
-        // A loop calls once for many clients.
+        // An event loop wakes the reader threads itself, once for many clients.
         if !self.client.is_on_loop() {
             self.shared.readers.call();
         }
@@ -154,7 +162,7 @@ impl StoreReads for ClientView<'_> {
 
 impl NodeCommands for ClientView<'_> {
     fn answer(&self, profile: &Profile, request: &NodeRequest) -> Reply {
-        // Then CLIENT LIST includes this very command.
+        // Publish the client's state first, so that CLIENT LIST includes this very command.
         self.client.publish(Instant::now(), profile);
         server_commands::answer(self.shared, self.client, request)
     }
@@ -284,7 +292,8 @@ impl Administration for ClientView<'_> {
         let is_paused = &self.client.is_paused;
         if holds().is_some() {
             is_paused.store(true, Ordering::Relaxed);
-            // Whoever ends the pause wakes the clients with this flag. So look again behind it.
+            // The thread that ends the pause wakes only clients with this flag. So check the pause
+            // again after setting the flag.
             if let Some(until) = holds() {
                 return Some(until);
             }

@@ -28,14 +28,15 @@ use crate::state::shared::Shared;
 const BACKLOG_BYTES_MAX: usize = 64 << 20;
 
 /// Frames are copied into a link's output only up to this length. So the links to the members of a
-/// frozen group share the bytes of their calls, and many responses need no long block, which a node
-/// with full memory lacks.
+/// stalled group share the bytes of their calls, and many responses need no long block, which a
+/// node with full memory lacks.
 const COPIED_BYTES: usize = 1 << 20;
 
 /// A link is closed if its other end owes a response, or takes no byte, for this long.
 const SILENCE_MAX: Duration = Duration::from_secs(10);
 
-/// The most bytes that are read from one link in a turn. A longer call needs working memory.
+/// The most bytes that are read from one link in a turn. A longer incoming call is *long*: its link
+/// is not read until the call is admitted to the node's budget of working memory.
 const TURN_BYTES: usize = 1 << 20;
 
 /// Buffers of this length are kept while they are empty.

@@ -6,14 +6,17 @@
 //! One thread reads, decides and writes, so a forwarded command passes no further thread on either
 //! side. Only handshakes block, and they run on threads of the pool.
 //!
+//! A *call* is a request to a node of another group. A `Ticket` matches a request that the state
+//! machine makes of this node with the later answer. The *core* is this node's Raft replica.
+//!
 //! # The path of a forwarded write
 //!
 //! 1. `src/service/connection/waits/routing.rs:route` decodes it and finds the slots of its keys,
 //!    and `src/groups/routing/router.rs:begin_round` joins it with others into a call.
 //! 2. At a member of the owner, `src/groups/gateway/mod.rs:propose` checks and proposes it.
 //!    Every member does it once and keeps the outcomes (`src/store/groups/steps.rs:foreign`).
-//! 3. `src/groups/routing/router.rs:ended` gives them to the client, or sends again what was
-//!    elsewhere.
+//! 3. `src/groups/routing/router.rs:ended` gives them to the client, or resends the commands whose
+//!    slots have moved.
 
 mod links;
 pub mod news;
@@ -76,7 +79,8 @@ pub fn run(shared: &Arc<Shared>, poll: Poll) {
         piece_bytes,
         streaming: StreamingSizes::for_pieces_of(piece_bytes),
         extends: shared.config.extend.as_ref().map(|at| at.address()),
-        // Older releases report no latency, but distant nodes have longer heartbeat intervals.
+        // The lease bounds how long a backup holds back a group's writes. Older releases report no
+        // latency, but distant nodes have longer heartbeat intervals.
         hold_lease: shared.config.heartbeat_interval.max(Duration::from_millis(50)) * 8 / 5,
         ..GroupSettings::new(shared.id, shared.boot.id())
     });
@@ -139,7 +143,8 @@ pub fn facts(shared: &Shared) -> GroupStatus {
     facts
 }
 
-/// The real node behind [`GroupNode`]: it passes each request of [`Groups`] on to its thread.
+/// The real node behind [`GroupNode`]: it passes each request of [`Groups`] on to the part of the
+/// node that serves it.
 struct RealNode<'a> {
     shared: &'a Arc<Shared>,
     links: GroupLinks,

@@ -1,6 +1,9 @@
 //! The *layout* says which Raft group owns which slots, and changes through the log. The apply
 //! thread calls this file after it has applied entries. If the layout has changed, this file wakes
-//! the thread `groups` and the blocked clients, and writes the change to the node's log file.
+//! the thread `groups` and the blocked clients, and writes the change to the node's log file. It
+//! also wakes `groups` for a new term, new metadata, or a change in the key locks of transactions.
+//!
+//! A layout's `order` is the move of slots that this node's own group is carrying out.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -57,7 +60,8 @@ impl LayoutWatch {
                 layout.own
             );
         }
-        // A starting node replays old entries, whose changes are no news.
+        // A starting node replays old entries until it has reached the `awaited` index. Their
+        // changes are no news.
         if before.is_none() || shared.core.awaited().is_none() {
             report(before.as_deref(), &layout);
         }

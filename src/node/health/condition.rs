@@ -103,7 +103,7 @@ kinds! {
     StateDamaged: "state_damaged", Degraded;
     /// A member lags by over a second.
     Lagging: "lagging", Degraded;
-    /// A standby has too little memory for the data.
+    /// A standby (a member with all data, but no vote) has too little memory for the data.
     StandbyFull: "standby_full", Degraded;
     /// A member rebuilds its indexes after its start.
     IndexesLoading: "indexes_loading", Degraded;
@@ -121,7 +121,7 @@ kinds! {
     Fenced: "fenced", Degraded;
     /// A restored backup lacked some slots.
     SlotsRestoredEmpty: "slots_restored_empty", Degraded;
-    /// The archive is over 10 s behind.
+    /// The archive (the continuous backup of log and snapshots) is over 10 s behind.
     ArchiveBehind: "archive_behind", Degraded;
     /// A member's calls to the archive fail.
     ArchiveFailing: "archive_failing", Warning;
@@ -143,13 +143,14 @@ kinds! {
     BackupFailing: "backup_failing", Warning;
     /// A member keeps fewer backups than `--backup-keep`, because it needs their space.
     BackupsDropped: "backups_dropped", Warning;
-    /// All addresses of a member are new, so it leaves its earlier backups alone.
+    /// All addresses of a member are new, so it may be a copy. It leaves its earlier backups alone
+    /// until an operator confirms the move.
     MoveUnconfirmed: "move_unconfirmed", Warning;
     /// A member has refused or dropped a replica of Redis within a minute.
     RedisReplicaFailing: "redis_replica_failing", Warning;
     /// No member feeds the Redis that `migrate --keep-replica` has kept.
     RedisReplicaGone: "redis_replica_gone", Warning;
-    /// A member still has the state before a flush.
+    /// A member still has the state before a FLUSHALL or FLUSHDB.
     FlushUndoable: "flush_undoable", Warning;
     /// A member has found damage on its disk since its start.
     DiskDamage: "disk_damage", Warning;
@@ -157,7 +158,8 @@ kinds! {
     CertificateExpiring: "certificate_expiring", Warning;
     /// A member has a password, but `default` was opened to clients without one.
     PasswordWaived: "password_waived", Warning;
-    /// A member serves all clients, although a variable of another image has a password.
+    /// A member serves all clients, although an environment variable that another Redis image would
+    /// read has a password.
     PasswordIgnored: "password_ignored", Warning;
     /// A member runs with another value than its settings have.
     SettingDiffers: "setting_differs", Warning;
@@ -188,7 +190,8 @@ kinds! {
     DistantLeader: "distant_leader", Warning;
     /// An operator has taken a member out of leadership.
     Maintenance: "maintenance", Warning;
-    /// A new cluster has not agreed on its feature level yet.
+    /// A new cluster has not agreed on its feature level (the newest format that all members
+    /// understand) yet.
     LevelPending: "level_pending", Warning;
 }
 

@@ -2,6 +2,9 @@
 //!
 //! Such a node looks as if it were down, and both ends of each link report a failure. These rules
 //! read the failed handshakes in a node's INFO, and blame the one node whose credentials differ.
+//!
+//! The field `refused_links` has `ADDRESS=CAUSE` for each node that the reporting node fails to
+//! dial. The cause is `secret`, `certificate` (the other node's) or `own_certificate`.
 
 use super::condition::{Condition, ConditionKind as Kind};
 use super::report::Report;

@@ -2,7 +2,9 @@
 //! space.
 //!
 //! Most rules read one member's parsed INFO ([`Report`]). Each returns a [`Condition`]: the cause,
-//! and a remedy for the operator.
+//! and a remedy for the operator. A *standby* is a member without a vote. The *source* is the Redis
+//! that the cluster follows by REPLICAOF. A transaction across groups is *in doubt* while the group
+//! that decides its commit does not answer.
 
 use nodesync_base::types::counted;
 use nodesync_base::types::groups::SlotSet;

@@ -30,7 +30,8 @@ pub struct GroupReport {
     pub bytes_per_second: Option<u64>,
     /// The time that the move still needs at that rate.
     pub seconds_left: Option<u64>,
-    /// The number of the group's transactions in doubt. Only its own members know them.
+    /// The number of transactions across groups whose commit this group waits to learn. Only its
+    /// own members know them, so [`GroupReport::new`] leaves this 0.
     pub in_doubt: u64,
     /// The slots that the group's restored backup lacked. Only its own members know them.
     pub restored_empty: SlotSet,

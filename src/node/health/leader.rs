@@ -1,6 +1,9 @@
 //! Health rules about leadership: a delayed takeover, frequent elections, and a leader that is far
 //! from a majority. Only the leader has the figures, so these rules read its parsed INFO. Each
 //! returns a [`Condition`]: the cause, and a remedy for the operator.
+//!
+//! The healthy voter with the highest id should lead, and *takes over* from a leader with a lower
+//! id. A penalty delays that if the voter has lost the leadership repeatedly.
 
 use nodesync_raft::replica::ELECTIONS_WINDOW;
 

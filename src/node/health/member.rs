@@ -3,6 +3,10 @@
 //! Each rule is a function that reads the member's parsed INFO ([`Report`]). If something needs
 //! attention, it returns a [`Condition`]: the cause, and a remedy for the operator. A field that an
 //! older release lacks raises no condition.
+//!
+//! A *standby* is a member with all data but no vote. The *archive* is the continuous backup of log
+//! and snapshots. `maxdisk` bounds the data of a node that keeps rarely used values on its disk. A
+//! condition that is `failing` a check makes `/readyz` fail, unless it `is_excused`.
 
 use nodesync_base::types::{UnixTime, counted, date, size};
 
@@ -498,7 +502,8 @@ fn certificate(id: u32, report: &Report) -> Option<Condition> {
 fn password(id: u32, report: &Report) -> Option<Condition> {
     report.is("requirepass_waived", "yes").then(|| {
         let text = "has a password, but serves clients without it";
-        // `nodepass` would also accept a withdrawn password that is still in some node's file.
+        // `nodepass` (the ACL rule that accepts each node's own `requirepass`) would also accept a
+        // withdrawn password that is still in some node's file.
         let remedy = "run `CONFIG SET requirepass PASSWORD` with the present password";
         Condition::at(id, Kind::PasswordWaived, text, remedy)
     })

@@ -21,7 +21,7 @@ fn joined(first: &Condition, others: &[&Condition]) -> Condition {
     let mut parts = Vec::new();
     for alike in others.chunk_by(|one, next| one.group == next.group) {
         let is_other_group = alike[0].group != first.group;
-        // The cause of a difference names both sides already.
+        // The cause of an unequal setting names both members already.
         if !is_other_group && first.kind == ConditionKind::SettingUnequal {
             continue;
         }

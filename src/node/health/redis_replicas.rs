@@ -62,7 +62,7 @@ impl ReplicaReport {
         }
     }
 
-    /// The JSON for the live page and for `status --json`.
+    /// The JSON for the live page and for `nodesync status --output json`.
     pub fn json(&self) -> Value {
         let ReplicaReport { address, port, lag_ms, .. } = self;
         json!({ "address": address, "port": port, "state": self.state(), "lag_ms": lag_ms })

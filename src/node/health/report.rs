@@ -33,9 +33,9 @@ pub struct PeerReport {
     pub is_alive: bool,
     /// True if the peer may vote.
     pub is_voter: bool,
-    /// True if the peer is a standby.
+    /// True if the peer is a standby: it has all data, but no vote.
     pub is_standby: bool,
-    /// True while the peer is in maintenance.
+    /// True while an operator keeps the peer from leading.
     pub is_in_maintenance: bool,
     /// The peer's availability zone.
     pub zone: Option<String>,
@@ -119,7 +119,8 @@ impl Report {
         self.is("cluster_id", "none") && self.is("raft_role", "joining")
     }
 
-    /// The command line of a tool that asks this node's group, in backticks.
+    /// A `nodesync` command line for a remedy, in backticks. Its `--node` is a member of this
+    /// node's group.
     pub fn command(&self, words: &str) -> String {
         // A live peer's address is current. In a copied cluster, the address in the log may be the
         // original's.

@@ -85,7 +85,8 @@ fn remedy(id: u32, report: &Report, field: &str) -> String {
         "encrypt_to" => {
             "restart the node with the cluster's value, or with a new one to change that"
         }
-        // An older release would take the new password as its only peer secret.
+        // The highest feature level that the node knows tells its release. An older release would
+        // take the new password as its only peer secret.
         "password" if !level_known.rules().reads_all_proofs => {
             "upgrade all nodes; then write the present password into the setting, and restart"
         }

@@ -1,8 +1,9 @@
 //! Helps a node that crashes at every start, for example because an entry or an index needs too
 //! much memory.
 //!
-//! Each start records the work that it is doing (`wal/data_dir/start_trace.rs`). After repeated
-//! crashes, the node logs that work, and starts without its indexes if they may be the cause.
+//! Each start records the work that it is doing in a *trace* (`wal/data_dir/start_trace.rs`). After
+//! repeated crashes, the node logs that work, and starts without its search indexes if they may be
+//! the cause.
 //!
 //! A node never skips an entry, because its state would then differ from that of its peers. Nor
 //! does it refuse to start: it cannot tell a crash from a `kill -9`, and may have more memory now.
@@ -56,8 +57,8 @@ pub fn prepare(shared: &Shared) {
     logging::flush();
 }
 
-/// The thread `start`: ends the trace once the node has caught up. `last` is the end of the log
-/// that the node has started with.
+/// The thread `start`: once the node has caught up, it allows new indexes again and ends the trace.
+/// `last` is the end of the log that the node has started with.
 pub fn run(shared: &Shared, last: Index) {
     while !shared.stop.wait_for(CHECK_INTERVAL) {
         let (status, store) = (shared.core.status(), &shared.store);

@@ -2,7 +2,8 @@
 //!
 //! Users are replicated state, so a node cannot just load its file. It proposes these *declared*
 //! users through the log, and refuses all commands until its own state shows that the cluster has
-//! taken them. `types/users/file.rs` decides their effect.
+//! taken them. The cluster keeps the digest of each node's last file, and loads only a file that
+//! has changed (`types/users/file.rs`). So a mere restart undoes no ACL SETUSER.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -74,7 +75,7 @@ pub fn read(config: &Config) -> Result<Option<AclFile>, String> {
 
 /// True if the password of `default` follows `--requirepass`, and not the declared users.
 pub fn leaves_password(config: &Config, file: Option<&AclFile>) -> bool {
-    // The node that loads a dump has a random password.
+    // The temporary node that loads the file of `--preload` has a random password.
     !matches!(config.process.preload_phase, Some(PreloadPhase::Loading))
         && file.is_none_or(|file| !file.rules.contains_key(Users::DEFAULT))
 }

@@ -56,7 +56,8 @@ pub fn from_files(shared: &Shared, written: &GivenSettings) -> Differences {
     names.filter(|name| !["peers", "join"].contains(&name.as_str())).filter_map(differ).collect()
 }
 
-/// The settings for which the cluster's log has another value than this node is given.
+/// The settings for which the cluster's log has another value than this node is given. The feature
+/// level (the newest format in use) differs only if it is above the node's `--feature-level`.
 pub fn from_cluster(shared: &Shared, written: &GivenSettings) -> Differences {
     let Shared { config, core, store, .. } = shared;
     let mut found = Differences::new();
@@ -81,7 +82,7 @@ pub fn from_cluster(shared: &Shared, written: &GivenSettings) -> Differences {
         compare("standby", "no".into(), "yes".into());
     }
     found.extend(of_encryption(shared, written).map(|text| (ENCRYPT_TO.into(), text)));
-    // Beside a declared `default`, the password may be meant for peers alone.
+    // If the ACL file defines `default`, the password may be meant for peers alone.
     if shared.settings.declares_password()
         && let Some(own) = shared.server_info.password_digest()
         && let Some(default) = store.users().get().get(Users::DEFAULT)
@@ -142,7 +143,8 @@ pub fn of_users(shared: &Shared) -> Option<String> {
     let file = file.or_else(|| {
         (has_file && users.are_declared(shared.boot.incarnation())).then(AclFile::default)
     })?;
-    // ACL LOAD adds the waiver of the password, so the file matches with or without it.
+    // ACL LOAD marks a `default` with `nopass` as *waiving* the node's password. The file matches
+    // with or without that mark.
     let waived = file.clone().with_waiver(shared.server_info.password_digest());
     if !users.differ_from(&file) || !users.differ_from(&waived) {
         return None;

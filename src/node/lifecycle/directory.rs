@@ -2,7 +2,11 @@
 //!
 //! That data may be an RDB or AOF file of Redis, or a node's directory under another path. Before a
 //! start, [`survey`] looks in and around the data directory. It decides whether the node loads the
-//! data, refuses to start, or starts empty with a warning.
+//! data, refuses to start, or starts empty with a warning. For the health rules, this file also
+//! remembers data that was not loaded, and finds an AOF that Redis has left.
+//!
+//! A temporary, *private* node loads the data (`--preload`) before the real one starts. A
+//! `PreloadMark` in the directory shows that such a load is unfinished.
 
 use std::ffi::OsString;
 use std::fs;

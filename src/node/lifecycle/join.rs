@@ -1,14 +1,17 @@
 //! An empty node asks a member of the cluster to add it.
 //!
 //! The node speaks as a client, because the peers would refuse a node that is not a member. It
-//! sends the incarnation of its new directory, and may repeat the request. Its settings decide when
-//! it asks:
+//! sends the *incarnation* of its new directory (the number that identifies it, `directory` below),
+//! and may repeat the request. Its settings decide when it asks:
 //!
 //! - **With peers**, it starts as a founder does. It asks once their greetings show a cluster
 //!   without it (`src/raft/replica/members/newcomer.rs`), on the thread `join`.
 //! - **With `--join`**, it knows no peer, so it asks before it starts. The named node may list it
 //!   already: it is a founder of a restored cluster, or a member that has lost its directory. Then
 //!   it takes the other members as its peers, and starts as if its settings named them.
+//!
+//! A *founder* is one of a cluster's first members. A *greeting* is what a node says about its
+//! directory and cluster in a handshake. This file has the thread; `join/at_start.rs` has `--join`.
 //!
 //! # The path of a join
 //!

@@ -4,6 +4,9 @@
 //! Recovery also decides the node's *incarnation*, a number that identifies this copy of its
 //! durable state. A node that has lost its log gets a new one, so that its peers do not trust it to
 //! remember its votes.
+//!
+//! The directory's *identity* file names its node, its cluster and the *founders*, the cluster's
+//! first members. `claim` writes that file. A *founding* identifies a cluster.
 
 use std::sync::Arc;
 use std::thread;
@@ -29,7 +32,7 @@ use crate::process::files::{FileSnapshots, FileWal};
 use crate::process::tiering::set_limits;
 use crate::threading::stop::Fatal;
 
-/// The most pieces of key files that the thread `load` may read ahead.
+/// The most pieces of a snapshot's key files that the thread `load` may read ahead.
 const PIECES_AHEAD: usize = 16;
 
 /// A node's durable state, opened.
@@ -44,7 +47,8 @@ pub struct Recovery {
     pub snapshots: FileSnapshots,
     /// The states that are kept from before a FLUSHALL or FLUSHDB.
     pub kept_flushes: KeptFlushes<FileDisk>,
-    /// The store as of the snapshot, with the undrained eventual writes in its overlay.
+    /// The store as of the snapshot. Its overlay has the eventual writes (acknowledged without
+    /// Raft) that the log has not taken yet.
     pub writer: Writer,
     /// The members in the snapshot; `None` if they have not changed since the founding.
     pub members: Option<Members>,
@@ -200,7 +204,8 @@ fn judge_and_join(
     }
     recovered.hard.founding = recovered.hard.founding.or(founding);
     writer.store().overlays().put(&recovered.held);
-    // New versions of this node must be higher than all that it has given or seen (hybrid clock).
+    // The versions that this node gives to new eventual writes must be higher than all that it has
+    // given or seen (hybrid clock).
     recovered.logged = latest;
     Ok(members.cloned())
 }
@@ -314,8 +319,8 @@ fn restore(
     if meta.index == 0 {
         return Ok(None);
     }
-    // Refuse data that needs `--maxdisk`: the node would run out of memory, or its low limit would
-    // make the leader evict most keys.
+    // Refuse data that needs `--maxdisk` (values on disk instead of in memory): the node would run
+    // out of memory, or its low limit would make the leader evict most keys.
     let max = writer.store().memory.max();
     let hard_limit = max.saturating_add(MemoryLimit::reserve(max, MemoryLimit::RESERVE_MIN));
     if max > 0

@@ -1,9 +1,12 @@
 //! The thread `settings`, which reconciles a node's configuration with its cluster.
 //!
-//! Some settings, such as users and the eviction policy, are replicated. The thread first
-//! *declares* this node's values: it proposes them through the log. Then it regularly compares the
-//! running values with the files, and publishes the result as fields of INFO. INFO cannot read the
-//! files itself, because no client may wait for a disk.
+//! Some settings, such as users and the eviction policy, are replicated. The thread *declares* this
+//! node's values once the node has caught up (`is_current`): it proposes them through the log, and
+//! the cluster takes those that were edited.
+//!
+//! The thread also regularly compares the running values with the files and with the other members,
+//! and looks for stale or unloaded files of Redis. It publishes the results as fields of INFO, for
+//! the health rules. INFO cannot read the files itself, because no client may wait for a disk.
 
 use std::mem;
 use std::sync::Arc;

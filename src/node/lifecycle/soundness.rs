@@ -34,7 +34,8 @@ pub struct Findings {
 }
 
 impl Findings {
-    /// Checks that the parts of `dir` fit together. Returns the entries that its log must not run.
+    /// Checks that the parts of `dir` fit together. Returns the entries that this node has promised
+    /// never to apply, because no member could read the values that they need.
     ///
     /// # Errors
     /// The node must not start.

@@ -3,6 +3,9 @@
 //! [`start_on`] first does the steps that can fail for a wrong setting, such as opening ports and
 //! files. Then it recovers the store and the log from the data directory, builds the [`Shared`]
 //! state, and spawns the threads.
+//!
+//! The *shell* wraps the Raft replica with the requests that wait for it, and the *core* is the
+//! shell behind its lock. `lib.rs` has the map of all threads.
 
 use std::io;
 use std::net::{SocketAddr, TcpListener};
@@ -246,8 +249,9 @@ pub fn start_on(
     Ok(Node { threads, shared, signs, heartbeat, further_addresses, audit })
 }
 
-/// Removes the mark of `--preload`, with which the next start would flush the writes of clients.
-/// Call it under the directory's lock, when no wrong setting can fail the start any more.
+/// Removes the mark of an unfinished `--preload`, with which the next start would flush the writes
+/// of clients. Call it under the directory's lock, when no wrong setting can fail the start any
+/// more.
 fn end_preload(config: &Config) -> Result<(), Fatal> {
     let mark = PreloadMark(&config.dir);
     let failed = |error| Fatal::Io(format!("{}: {error}", mark.path().display()));
@@ -285,7 +289,7 @@ fn find_limits(config: &mut Config, listener: &TcpListener) -> Result<StartLimit
     Ok(StartLimits { port, connection_limits, maxclients_asked, memory })
 }
 
-/// Builds the shell around the replica, and both ends of the queue to the thread `groups`.
+/// Builds the shell around the replica, and the poller and the handle of the thread `groups`.
 fn shell(
     config: &Config,
     heard_members: Members,
@@ -326,7 +330,7 @@ struct ThreadResources {
     web_listener: Option<TcpListener>,
     unix_socket: Option<UnixSocket>,
     acl_file: Option<AclFile>,
-    /// The incarnation of the directory, if it is empty.
+    /// The incarnation (the identifying number) of the directory, if it is empty.
     empty_directory: Option<u64>,
     idle_loops: Vec<PollLoop>,
     further_listeners: Vec<TcpListener>,
@@ -388,7 +392,8 @@ fn spawn_all(
         shared.core.step([shared.measure_store()]);
     }
     if let Some(one) = shared.archive.clone() {
-        // Until the archive has answered, it may lack any entry.
+        // Until the archive (the continuous backup) has answered, it may lack any entry. So keep
+        // the whole log.
         shared.core.step([Input::HoldLog(0)]);
         let other = Arc::clone(&one);
         threads.spawn("archive-log", move |shared| archive::run_entries(shared, &one))?;
@@ -533,7 +538,7 @@ fn settings(config: &Config, memory: &MemoryLimits, recovery: &Recovery) -> Sett
         election_timeout: config.election_timeout,
         is_election_timeout_fixed: config.is_election_timeout_fixed(),
         disk_timeout: config.disk_timeout,
-        // A follower of higher rank gets the leadership only after it has kept up for this long.
+        // A follower with a higher id gets the leadership only after it has kept up for this long.
         takeover_delay: 2 * config.election_timeout,
         takeover_penalty: config.takeover_penalty(),
         memory_max: memory.data,

@@ -1,5 +1,5 @@
-//! Records when each peer was last heard, for the failure detector, and what each peer has
-//! announced about itself.
+//! Records when each peer was last heard, for the failure detector and to tell when a stream is
+//! stuck. Also keeps what each peer has announced about itself, and the addresses of the links.
 //!
 //! Every read from a peer's stream is a sign of life. The reading thread writes the time into a
 //! table, and wakes the detector only if the peer is suspected. So the detector has no work for a

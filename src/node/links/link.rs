@@ -2,7 +2,8 @@
 //! without waking another thread.
 //!
 //! Messages come in two ways. Some are *posted* to the link. Those that carry entries or proposals
-//! stay in the Raft core until the link *pulls* them.
+//! stay in the *core* (the Raft replica behind its lock) until the link *pulls* them. Messages
+//! outside of Raft, such as pub/sub, wait in a third queue with low priority (`relay.rs`).
 //!
 //! A thread posts under the core's lock. After the unlock, the same thread *flushes* the link: it
 //! writes the message straight to the socket. That spares every write the wake-up of another
@@ -141,7 +142,8 @@ impl PeerLink {
         is_taken
     }
 
-    /// Queues a batch of access hints for the link's thread. The batch may be dropped.
+    /// Queues a batch of access hints (the keys that clients have used, for eviction) for the
+    /// link's thread. The batch may be dropped.
     pub fn hint(&self, batch: &bytes::Bytes) {
         if self.relays.add_hints(batch) {
             // As in `post`.

@@ -19,7 +19,7 @@ use nodesync_raft::wire::LongMessage;
 
 use crate::process::files::OutgoingSnapshot;
 
-/// After a write, a larger buffer is freed.
+/// After a write, a larger buffer shrinks to this capacity.
 const KEEP_BYTES: usize = 2 << 20;
 
 /// A long message is sent in portions of this many bytes. Other messages may come between two
@@ -40,7 +40,7 @@ pub struct LinkOutput {
     parts: VecDeque<Bytes>,
     /// Encrypted TLS records that are not written yet. They come before the other bytes.
     sealed: Vec<u8>,
-    /// The rest of a long message, whose next pieces are already in `out`.
+    /// The part of a long message that has not been put into `out` yet.
     pub long: Option<LongMessage>,
     /// The next append, whose entries the link's thread must read from the disk.
     pub stored: Option<Box<StoredAppend>>,
@@ -66,7 +66,7 @@ impl LinkOutput {
         self.snapshot.is_some() || self.snapshot_wanted.is_some()
     }
 
-    /// True if the latest pulled message is not whole in the output yet.
+    /// True if the latest message from the Raft replica is not whole in the output yet.
     pub fn has_unfinished_message(&self) -> bool {
         self.long.is_some() || self.stored.is_some()
     }
@@ -85,7 +85,7 @@ impl LinkOutput {
         self.out.len() + self.parts.iter().map(Bytes::len).sum::<usize>()
     }
 
-    /// Adds a message or a snapshot that was pulled from the core.
+    /// Adds a message or a snapshot that was pulled from the Raft replica.
     pub fn put(&mut self, pulled: Pull) {
         match pulled {
             Pull::Message(envelope) => match LongMessage::encode(envelope, &mut self.out) {

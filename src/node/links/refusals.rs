@@ -30,7 +30,8 @@ impl HandshakeFailures {
         }
     }
 
-    /// The refusals as a field of INFO: `ADDRESS=CAUSE,…`.
+    /// The refusals as a field of INFO: `ADDRESS=CAUSE,…`. The cause is `secret`, `certificate`
+    /// (this node refuses the peer's) or `own_certificate` (the peer refuses this node's).
     pub fn field(&self) -> Option<String> {
         let all = self.0.lock();
         let recent = all.iter().filter(|(_, (_, at))| at.elapsed() < LIFETIME);

@@ -1,4 +1,5 @@
-//! The low-priority queues of a peer link: pub/sub messages, access hints and repair messages.
+//! The low-priority queues of a peer link: pub/sub messages, *access hints* (the keys that clients
+//! have used, for eviction) and *repair* messages (by which members compare and heal their data).
 //!
 //! A flood of these must not delay Raft, because a late heartbeat costs an election. So they wait
 //! in bounded queues of their own, leave in small parts after Raft's messages, and may be dropped.

@@ -1,7 +1,11 @@
 //! Tells operators what the Raft replica does. The replica has no I/O and only returns values.
 //!
 //! Here each [`Event`] becomes a log line, and a JSON message for the watchers: the HTTP clients of
-//! `/events`. Each [`FatalError`] becomes the [`Fatal`] that ends the process.
+//! `/events`. Each [`FatalError`] becomes the [`Fatal`] that ends the process. The failure
+//! detector's news is reported here too.
+//!
+//! *Strong* commands go through Raft. An *eventual* write needs no majority: one node, the
+//! *stamper*, gives it a version from its clock, and the highest version wins.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::atomic::{AtomicBool, Ordering};

@@ -170,7 +170,8 @@ impl Executions {
         }
     }
 
-    /// Logs the slow calls of the client with this address and name.
+    /// Logs the slow or large calls of the client with this address and name. `stops` has the times
+    /// of the log entry that the client has waited for.
     pub fn log_calls(
         &self,
         calls: &[SlowCall],
@@ -223,7 +224,7 @@ impl Executions {
         self.count_logs(&mut state);
     }
 
-    /// COMMANDLOG GET
+    /// COMMANDLOG GET, for the log of large requests or of large replies.
     pub fn large(&self, part: LargePart, count: usize) -> Reply {
         let log = &self.state.lock().large[part as usize];
         Reply::Array(log.latest(count).into_iter().map(SlowEntry::as_in_redis).collect())
@@ -241,13 +242,13 @@ impl Executions {
         self.count_logs(&mut state);
     }
 
-    /// SLOWLOG GET, or SLOWLOG STAGES.
+    /// SLOWLOG GET, or SLOWLOG STAGES, which shows where each command has waited.
     pub fn slow(&self, count: usize, stages: bool) -> Reply {
         let reply = if stages { SlowEntry::with_stages } else { SlowEntry::as_in_redis };
         Reply::Array(self.state.lock().log.latest(count).into_iter().map(reply).collect())
     }
 
-    /// SLOWLOG EXECUTION
+    /// SLOWLOG EXECUTION: the entries with their execution times, the causes first.
     pub fn slow_with_execution(&self, count: usize) -> Reply {
         self.state.lock().log.with_execution(count)
     }

@@ -4,6 +4,8 @@
 //! the weighted algorithm of Misra and Gries: when the ranking is full, every key loses the median
 //! weight, and keys with nothing left are dropped. The ranking keeps each key that has more than
 //! 1/512 of the total, and never reports more than a key's true weight.
+//!
+//! [`HotKeys::is_on`] also serves COMMANDLOG, which needs the same measurements from connections.
 
 use std::cmp::Reverse;
 use std::collections::HashMap;

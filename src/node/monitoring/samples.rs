@@ -68,7 +68,8 @@ struct SampleRings {
     recent: VecDeque<ChartSample>,
 }
 
-/// One sample of the figures for the charts.
+/// One sample of the figures for the charts. `sync` has the durations of the log's disk syncs, and
+/// `quorum` the times from an entry's append to its commit.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ChartSample {
     pub at: Instant,

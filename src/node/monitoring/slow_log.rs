@@ -4,6 +4,8 @@
 //! of the log. So the log keeps *causes*, which have executed for long themselves, apart from all
 //! other entries. An entry that began before a cause ended may be its *victim*, and is dropped
 //! first. A *timed* command has a fingerprint, by which its execution time can be found.
+//!
+//! The logs of COMMANDLOG, for large requests and replies, use the same type.
 
 use std::collections::VecDeque;
 use std::mem;

@@ -1,5 +1,5 @@
-//! Latency histograms for the stages of a strong write, so that `/metrics` and the live page can
-//! show where writes spend their time.
+//! Latency histograms for the stages of a strong write (one that goes through the Raft log), so
+//! that `/metrics` and the live page can show where writes spend their time.
 //!
 //! | stage | from | to |
 //! |---|---|---|

@@ -2,8 +2,8 @@
 //! node. From these times SLOWLOG shows where a slow write has waited.
 //!
 //! The table is a lock-free ring, indexed by log index. Each entry costs three stores of a time.
-//! The core's lock guards two of them, and only the wal thread does the third. A reader may find
-//! that a later entry has taken the slot; then it returns nothing.
+//! The lock of the Raft replica (the *core*) guards two of them, and only the wal thread does the
+//! third. A reader may find that a later entry has taken the slot; then it returns nothing.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -86,7 +86,8 @@ impl Timeline {
         }
     }
 
-    /// The stages of a committed write. `None` if a later entry has taken its slot.
+    /// The stages of a committed write, by the entry that its client has waited for. `None` if a
+    /// later entry has taken its slot.
     pub fn stops(&self, awaited: AwaitedEntry) -> Option<StageTimes> {
         let slot = self.slot(awaited.entry);
         if slot.index.load(Ordering::Acquire) != awaited.entry {

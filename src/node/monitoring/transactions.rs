@@ -43,7 +43,8 @@ pub struct TransactionSums {
     pub conflicts: u64,
     /// The total time of the transactions, in microseconds.
     pub micros: u64,
-    /// Requests for one group that have met a locked key or a frozen slot.
+    /// Requests for one group that have met a key that a transaction has locked, or a slot that is
+    /// frozen for its move to another group.
     pub lock_waits: u64,
 }
 

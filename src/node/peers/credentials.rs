@@ -1,9 +1,10 @@
-//! Operators rotate certificates and peer secrets without a restart. The thread `credentials`
-//! watches their files, and puts changes to use. It also withdraws a former password as the peer
-//! secret, once all nodes have the new one.
+//! Operators rotate certificates and peer secrets (by which nodes authenticate each other) without
+//! a restart. The thread `credentials` watches their files, and puts changes to use. Without a
+//! secret file, the password is the peer secret. After a change of password, the thread withdraws
+//! the former one once all nodes have the new one.
 //!
-//! Open links hide a change that other nodes would refuse, until some restart much later. So the
-//! thread first tries a handshake with each node of the cluster.
+//! Open links hide new certificates that other nodes would refuse, until some restart much later.
+//! So the thread first tries them in a handshake with each node of the cluster.
 
 use std::io::{self, ErrorKind};
 use std::sync::Arc;
@@ -72,7 +73,8 @@ fn report(shared: &Shared, setting: &str, subject: &str, why: Option<String>) {
 
 /// Withdraws the former passwords if all nodes have proved the current password.
 fn withdraw_former_password(shared: &Shared) {
-    // The log may still add members or groups.
+    // The list of nodes may be incomplete while this node catches up, or while its group has yet to
+    // enter the cluster that it extends.
     if shared.core.awaited().is_some() || shared.is_outside() {
         return;
     }

@@ -1,6 +1,6 @@
-//! Before a node serves calls from another Raft group, both nodes must prove that they know the
-//! cluster's secret. This file has both ends of that handshake. The handshake blocks, so threads of
-//! the pool do it. Then the stream goes to the thread `groups`.
+//! Before a node serves calls (requests) from another Raft group, both nodes must prove that they
+//! know the cluster's secret. This file has both ends of that handshake. The handshake blocks, so
+//! threads of the pool do it. Then the stream goes to the thread `groups`.
 //!
 //! A node that joins speaks as a client. If its certificate is only valid for a server, it first
 //! proves by this handshake that it is a node. Then the stream goes to an event loop for clients.

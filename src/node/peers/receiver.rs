@@ -2,6 +2,10 @@
 //! that serves the stream from peer p. It does the handshake, then decodes frames, and gives the
 //! replica all messages of one read at once. It never writes after the handshake.
 //!
+//! A stream also carries snapshot chunks, which go to a file, and pub/sub messages, hints for
+//! eviction and repair messages. A node of another Raft group, or one that joins, is handed on
+//! after its handshake (`group_handshake.rs`).
+//!
 //! When the stream ends, the thread connects to the peer's port at once. If that is refused, the
 //! peer's process is gone, and the election need not wait for the failure detector's time-out.
 
@@ -268,7 +272,7 @@ fn read_frames(
         if inputs.is_empty() && now.since(stepped_at) > shared.config.heartbeat_interval {
             inputs.push(Input::Heard(peer));
         }
-        // Use one turn for all messages of a read, so that the core's lock is taken once.
+        // Step the core (the replica behind its lock) once for all messages of a read.
         if !inputs.is_empty() {
             stepped_at = now;
             shared.core.step(inputs.drain(..));

@@ -4,6 +4,10 @@
 //!
 //! Heartbeats and votes have priority: a snapshot and a long message are sent in small parts, with
 //! all other messages in between.
+//!
+//! If the peer only answers at another address, the thread proposes that address to the cluster.
+//! The *core* is the replica behind its lock. A *greeting* is what a node says about its data
+//! directory and its cluster in a handshake.
 
 use std::io::{self, ErrorKind, Write};
 use std::net::TcpStream;
@@ -254,8 +258,8 @@ impl ServingLink<'_> {
             if self.is_stale() {
                 return Err(io::Error::new(ErrorKind::TimedOut, "no sign of life"));
             }
-            // A node that waits for all members gets no entries. Only a new greeting tells it that
-            // a silent member has been removed.
+            // A node with an empty or rolled-back directory waits for all members, and gets no
+            // entries. Only a new greeting tells it that a silent member has been removed.
             if awaits_members && self.shared.clock.now().since(self.since) >= GREETING_INTERVAL {
                 awaits_members = !core.unanswered().is_empty();
                 if awaits_members && core.members().epoch() > 0 {

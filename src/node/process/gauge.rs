@@ -5,6 +5,9 @@
 //! allocator's rounding and its gaps. So the pool of working memory (the temporary memory of
 //! commands) and the replica's admission of writes also take this measurement as an input. Both
 //! keep a *margin* below the limit.
+//!
+//! The measure is resident memory, or addresses under `ulimit -v` and `-d`. The heap is *exact* if
+//! its size includes no freed pages (`heap.rs`).
 
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
@@ -146,7 +149,7 @@ impl Gauge {
         }
     }
 
-    /// The size of a peer's records that the process can hold beside its own `held` bytes.
+    /// The size of a peer's snapshot that the process can load beside its own `held` bytes.
     pub fn headroom_for_state(&self, held: u64) -> u64 {
         // Gaps between the old values count too, and the allocator rounds the new ones up.
         self.reclaim();

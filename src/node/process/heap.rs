@@ -5,6 +5,8 @@
 //! a few bytes while a third of the limit is free. This file gives it an arena that is writable
 //! only where it is in use. The size of the process then also tells how much more will fit.
 //!
+//! Without that limit, this file only sets mimalloc's options, and purges freed pages on request.
+//!
 //! This file needs `unsafe`: mimalloc has no safe interface to such an arena.
 
 #![allow(unsafe_code)]
@@ -31,7 +33,8 @@ const ALIGNMENT_BYTES: u64 = 256 << 20;
 const OWN_ARENA_KB: c_long = 64 << 10;
 
 /// The full pages of each size that a thread keeps for reuse; mimalloc's default is two. It reuses
-/// the others only once an eighth is free, so short-lived outcomes leave holes between records.
+/// the others only once an eighth is free, so short-lived results of commands leave holes between
+/// records.
 const FULL_PAGES_RETAINED: c_long = 16;
 
 static IS_EXACT: AtomicBool = AtomicBool::new(false);

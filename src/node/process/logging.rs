@@ -66,7 +66,7 @@ pub(crate) fn flush() {
 /// The file that gets the lines instead of standard error.
 static FILE: OnceLock<PathBuf> = OnceLock::new();
 
-/// Stops writing to standard error, which has no reader any more.
+/// Discards all further lines unless there is a log file. A daemon's standard error has no reader.
 pub(crate) fn discard_unless_in_file() {
     let _ = FILE.set("/dev/null".into());
 }

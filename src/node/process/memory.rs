@@ -11,6 +11,10 @@
 //! Each bound has its own memory, so that clients that do not read cannot cause writes to be
 //! refused. The rest of the process's memory is for uses that no bound counts: frames on their way
 //! to peers, snapshots that are written or installed, and the allocator's gaps.
+//!
+//! The *change feed* keeps the latest changes of keys, for CHANGES. *Eventual* writes are
+//! acknowledged without Raft, and wait in memory until the log has them. *Cursors* are those of
+//! search queries.
 
 use nodesync_base::platform::machine;
 use nodesync_protocol::Limits;

@@ -1,7 +1,8 @@
 //! Passes `maxmemory` and `maxdisk` on to the store and its files, at a start and by CONFIG SET.
 //!
-//! With `maxdisk`, cold values live in value files on the disk (*tiering*), and memory holds only
-//! stubs for them. The files need descriptors, so this file also decides how many stay open.
+//! With `maxdisk`, cold (rarely used) values live in value files on the disk (*tiering*), and
+//! memory holds only stubs for them. The files need descriptors, so this file also decides how many
+//! stay open.
 
 use nodesync_base::types::{COLD_LEN_MIN, TierMemory, TieringMode};
 use nodesync_persistence::Tiering;

@@ -66,8 +66,8 @@ fn run(shared: &Shared) {
         let began = Instant::now();
         while !shared.stop.is_set() && work(shared) {}
         if began.elapsed() >= BUILD_MIN {
-            // A build shares the store's maps as a snapshot does, so writes have left deltas in the
-            // slots.
+            // A build shares the store's maps as a snapshot does, so writes went into a second map
+            // of each slot, its *delta*. Merge those back.
             shared.files.submit(SnapshotWork::Free(store.slots.fold_deltas()));
         }
         let has_memory = store.indexes_may_grow();
@@ -103,7 +103,8 @@ fn work(shared: &Shared) -> bool {
         mimalloc::collect(false);
         shared.files.submit(SnapshotWork::Purge);
     }
-    // Writes may wait for this progress, and the next heartbeat would be late.
+    // The window by which writes may run ahead of the indexes was narrowed, so writes may wait for
+    // this progress. Tell the Raft replica now: the next heartbeat would be late.
     if was_narrowed {
         shared.core.step([shared.measure_store()]);
     }

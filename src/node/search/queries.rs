@@ -80,7 +80,8 @@ impl Wake for JobWaker {
     }
 }
 
-/// Queues a job. Its owner gets a result in any case.
+/// Queues a job. Its owner, a client or another Raft group's call, gets a result in any case:
+/// `Unserved` if the node stops or has no thread.
 pub fn submit(shared: &Shared, owner: JobOwner, job: SearchJob) {
     let search = &shared.search;
     let mut queue = search.queue.lock();

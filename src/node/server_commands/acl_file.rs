@@ -55,6 +55,10 @@ pub fn answer(shared: &Shared, saves: bool) -> Reply {
 
 /// Takes the next step of ACL SAVE. The connection asks again until the log confirms a written
 /// file.
+///
+/// A start loads only a file whose digest is *news* to the cluster. So the first step announces the
+/// digest, and the second writes the file. Otherwise a crash in between could leave a file that
+/// looks edited, and the next start would undo all later changes of users.
 fn save(shared: &Shared, node: u64, path: &Path) -> Result<LoadUsers, String> {
     // Without the lock, two clients would share the temporary file, or an older list of users could
     // be written last.

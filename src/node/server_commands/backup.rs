@@ -5,10 +5,12 @@
 //! BACKUP returns null while the node measures the snapshot, then the snapshot's index, term and
 //! length. Each BACKUP READ returns the next chunk, and null after the last. Chunks are short if
 //! the encoder lags. The snapshot has every entry that the node had applied at the first BACKUP, so
-//! a client should first send a strong read such as DBSIZE. A fifth client at a time gets TRYAGAIN.
+//! a client should first send a linearizable read such as DBSIZE. A fifth client at a time gets
+//! TRYAGAIN.
 //!
-//! BACKUP CLUSTER reads a file with the snapshots of all groups instead (`groups/backup`). It
-//! returns only the file's length. A chunk is empty while its group has not sent it yet.
+//! BACKUP CLUSTER reads a file with the snapshots of all Raft groups instead (`groups/backup`). It
+//! returns only the file's length. A chunk is empty while its group has not sent it yet. In a
+//! cluster of one group, which has no layout of slots, it is the same as BACKUP.
 
 use std::fmt::Display;
 use std::sync::Arc;
@@ -132,7 +134,8 @@ pub fn prepare_cluster(shared: &Shared, client: &Arc<ConnectedClient>) -> Reply 
             return Reply::Array(vec![Reply::Integer(total.cast_signed())]);
         }
         Some(BackupDelivery::Failed(reason)) => return cluster_failure(&reason),
-        // Below feature level 8 a backup holds only one group, as in the releases of those levels.
+        // Below feature level 8 (the format that all nodes understand) a backup holds only one
+        // group, as in the releases of those levels.
         Some(_) => {
             drop((backup, counted));
             return prepare(shared, client);

@@ -81,7 +81,9 @@ impl BackupFormat for NativeFormat {
     }
 }
 
-/// The resources that a backup holds while it keeps its snapshot in memory.
+/// The resources that a backup holds while it keeps its snapshot in memory. The `SnapshotHold` is
+/// *awaited* when memory is short and writes wait for the snapshot's release. `maps` is working
+/// memory (the node's budget for temporary uses) for the snapshot's own copy of the key maps.
 struct BackupHold {
     snapshot: SnapshotHold,
     maps: Reserved,
@@ -103,7 +105,8 @@ pub fn start(
     })
 }
 
-/// Starts this group's part of a backup of all groups. The thread `groups` gets the stream.
+/// Starts this Raft group's part of a backup of all groups, after resolving the open transactions
+/// in its snapshot. The thread `groups` gets the stream.
 pub fn start_for_groups(shared: &Shared, part: Box<BackupSnapshot>, hold: SnapshotHold) {
     let id = part.id;
     let ready = move |shared: &Shared, stream: io::Result<BackupStream>| {

@@ -40,7 +40,8 @@ pub fn founders(
     retry(|_| JoinClient { config, certificates }.founders(at))
 }
 
-/// Makes this node a member of the cluster of `at`, unless it is one.
+/// Makes this node a member of the cluster of `at`, unless it is one. `directory` is the number
+/// that identifies this node's new data directory.
 ///
 /// # Errors
 /// [`Fatal`] if the cluster refuses, or does not answer.

@@ -2,6 +2,10 @@
 //!
 //! The node is no peer yet, so it connects to a member as an ordinary client. Each function makes
 //! one attempt, and classifies a failure so that the caller knows whether to retry.
+//!
+//! - MEMBER FOUNDERS returns the cluster's name and the ids of its first members.
+//! - MEMBER LIST returns the id, role and address of each member.
+//! - MEMBER JOIN adds this node, and JOINSTANDBY adds it as a standby, which gets no vote.
 
 use std::net::{SocketAddr, TcpStream, ToSocketAddrs};
 
