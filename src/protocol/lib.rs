@@ -30,7 +30,7 @@
 //! | `connection` | what commands see and change of one connection |
 //! | `command` | the table, and the commands that need no store |
 //! | `admission` | whether a client may call a command now |
-//! | `replicated` | the commands of a source's replication stream as operations |
+//! | `replicated` | a Redis master's replication stream as operations for the log |
 //! | `script_calls` | the jobs for the Lua interpreter, and the commands that scripts call |
 //!
 //! The module [`psync`] stands apart: it is a replica's side of Redis's replication.

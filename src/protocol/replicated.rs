@@ -1,5 +1,6 @@
 //! After REPLICAOF, the cluster replicates a Redis or Valkey, the *source*. This file translates
-//! the commands of the source's replication stream into operations for the Raft log.
+//! the commands of the source's replication stream into operations for the Raft log. The import of
+//! an AOF file uses the same translation.
 //!
 //! The commands pass the same parsers and length limits as those of clients. They pass no ACL
 //! check, because the source has done that.
@@ -38,7 +39,8 @@ pub struct ReplicationTranslator {
 }
 
 impl ReplicationTranslator {
-    /// A translator for a cluster of this feature level.
+    /// A translator for a cluster of this feature level (the version of commands that all members
+    /// understand).
     pub fn new(server_info: Arc<ServerInfo>, level: Level) -> ReplicationTranslator {
         let mut conn = ConnState::new(0, server_info);
         conn.node.level = level;

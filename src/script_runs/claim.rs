@@ -1,7 +1,10 @@
-//! A script on a busy key may lose every conflict. Its node then asks for a
-//! [claim](nodesync_raft::replica::claims): the leader delays other writes to the claimed keys
-//! until the script's entry arrives, or the claim's time is over. This file is the node's record of
-//! a claim.
+//! A script runs optimistically, so on a busy key it may lose every conflict. Its node then asks
+//! for a [claim](nodesync_raft::replica::claims): the leader delays other writes to the claimed
+//! keys until the script's entry arrives, or the claim's time is over. This file is the node's
+//! record of a claim, and encodes the commands that begin and end it.
+//!
+//! A short claim serves one *round*: a batch of *jobs* (the scripts of a pipeline or a MULTI) that
+//! share a log entry. A long claim serves one job that keeps losing.
 
 use std::rc::Rc;
 use std::time::Duration;

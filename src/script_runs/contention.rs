@@ -2,6 +2,9 @@
 //! busy key it could lose for ever. This file learns from conflicts which keys are *contended*.
 //! `placement.rs` decides whether a script on such a key goes to the leader, or gets a *claim*, for
 //! which the leader delays other writes.
+//!
+//! A *job* is the scripts of one client's pipeline or MULTI. A *round* is a batch of jobs that
+//! share a log entry, and may build on the uncommitted writes of earlier rounds.
 
 use std::rc::Rc;
 use std::time::Duration;

@@ -34,7 +34,8 @@ use nodesync_protocol::{DelegatedJob, Reply};
 /// The content of a delegated proposal.
 #[derive(Debug, Default)]
 pub struct DelegatedCalls {
-    /// The feature level that the follower's clients have seen.
+    /// The highest feature level (the version of commands and formats that all members understand)
+    /// that the follower's clients have seen.
     level: u8,
     /// The follower's rounds in flight that hold earlier units of the same clients.
     follows: Vec<PrecedingRound>,
@@ -50,7 +51,7 @@ struct PrecedingRound {
 
 #[derive(Debug)]
 enum EncodedUnit {
-    /// The following units count only if this write of their client is complete.
+    /// The following units count only if this earlier plain write of their client has taken effect.
     Check(Predecessor),
     Job(DelegatedJob),
 }
@@ -85,7 +86,7 @@ pub enum UnitResult {
     Checked,
     /// A plain command that has its own outcome in the entry.
     Logged,
-    /// A plain command that has run on the stage.
+    /// A plain command that has run on the round's private copy of the keys, with its outcome.
     Outcome(Outcome),
     /// The replies of a script or a MULTI.
     Replies(Vec<Reply>),

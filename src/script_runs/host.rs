@@ -3,8 +3,14 @@
 //! *round* (a batch of jobs that share a log entry), and enforces the limits on time, memory and
 //! work.
 //!
-//! A job that cannot go on is stopped with an [`Interrupted`], which tells the scheduler what the
-//! job must wait for. A *fresh* store has every entry that was committed when the job arrived.
+//! A *job* is the scripts of one client's pipeline, or a MULTI. A job that cannot go on is stopped
+//! with an [`Interrupted`], which tells the scheduler what the job must wait for. In a transaction
+//! across Raft groups, the commands go to [`Branches`] instead, which knows or *guesses* their
+//! outcomes. The host also gathers a job's MONITOR lines, audit events and tracked keys.
+//!
+//! The file also declares [`ScriptNode`], all that scripts need from their node. A *fresh* store
+//! has every entry that was committed when the job arrived. A *cold* value is only on disk. The
+//! *working memory* is the node's budget for requests and replies.
 
 mod messages;
 mod protection;
@@ -104,7 +110,7 @@ pub trait ScriptNode {
         false
     }
 
-    /// True if this node is a standby, whose claims the leader ignores.
+    /// True if this node is a standby (a member that never votes), whose claims the leader ignores.
     fn is_standby(&self) -> bool {
         false
     }
@@ -157,7 +163,7 @@ pub trait ScriptNode {
     /// if a script may not make the request.
     fn answer(&self, question: &NodeRequest) -> Option<Reply>;
 
-    /// Runs a job on a reader thread, and then wakes the scripts.
+    /// Runs a disk read on a reader thread, and then wakes the scripts.
     fn load(&self, job: ReaderJob) {
         job.run(&self.store());
     }
@@ -179,9 +185,9 @@ pub(super) enum Interrupted {
     /// The store may lag, and the job reads something that no read set validates, such as the names
     /// of keys.
     Stale,
-    /// The job needs a key of this slot, which this group does not serve or has locked.
+    /// The job needs a key of this slot, which this node's Raft group does not serve or has locked.
     Elsewhere(u16),
-    /// The job needs the result of a write in flight, which no stage shows.
+    /// The job needs the result of a write in flight, which no round has computed in advance.
     Unsettled,
     /// The job goes back to its client's connection, which has something to do first.
     Returned,
@@ -205,9 +211,9 @@ pub(super) enum Interrupted {
 /// The event that a job waits for before it may touch a key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Blocker {
-    /// The answer to this request.
+    /// The answer to the Raft request with this number.
     Request(Ticket),
-    /// A claim, which is yet to be made.
+    /// A claim, under which the leader delays other writes to the key. It is yet to be made.
     Claim,
 }
 
@@ -253,10 +259,12 @@ pub(super) struct Workspace {
     budget_before_step: WorkBudget,
     /// True once a write of the job has found the budget spent, or a protected document.
     pub fails_whole_unit: bool,
-    /// The prefixes of the job's [`JobStep::Protect`]s so far. `None` before the first.
+    /// The key prefixes of the search queries so far in the job's MULTI ([`JobStep::Protect`]).
+    /// `None` before the first query.
     protected: Option<Vec<Bytes>>,
     is_fresh: bool,
-    /// True for jobs that only read, and may see an old state.
+    /// True for jobs that only read, and may see an old state. They ignore the locks of
+    /// transactions across groups.
     pub passes_locks: bool,
     /// True if a job that meets a damaged value runs again later, instead of failing.
     pub may_await_repair: bool,

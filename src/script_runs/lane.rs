@@ -1,6 +1,7 @@
 //! A client's scripts must take effect in the order of its pipeline, although several of them are
-//! in flight at once and any may have to run again. A *lane* queues the jobs of one client, and
-//! tracks how far they have come. [`Lanes`] gives the lanes their turns.
+//! in flight at once and any may have to run again. A *lane* queues the *jobs* of one client
+//! (scripts with the plain commands between them, or a MULTI), and tracks how far they have come.
+//! [`Lanes`] gives the lanes their turns, and collects the results of the jobs that have ended.
 //!
 //! A lane advances by *units*. A unit is one step of a pipeline, or a whole transaction. A unit is
 //! *launched* when a *round* (a batch that shares one log entry) has run it, and *settled* when the
@@ -14,6 +15,9 @@
 //! If a unit does not count, no later unit does, and the cursor goes back to that unit. A lane with
 //! units in flight waits only for its own rounds and the disk. An *idle* lane, which has nothing in
 //! flight, may also wait for other events.
+//!
+//! A [`Ticket`] numbers the Raft requests (proposals and ReadIndexes) of all lanes in ascending
+//! order. A *cold* value is only on disk.
 
 use std::collections::VecDeque;
 use std::mem;
@@ -118,10 +122,11 @@ pub(super) struct UnitAttempts {
     pub repair: RepairWait,
     /// True once the wait for the repair has lasted too long.
     pub is_repair_overdue: bool,
-    /// The keys of the long claim that the unit needs before its next run. An empty list claims all
-    /// keys.
+    /// The keys of the long claim, under which the leader delays other writes, that the unit needs
+    /// before its next run. An empty list claims all keys.
     pub long_claim: Option<Vec<Key>>,
-    /// For a forwarded job: the slot that its latest run has found in another group.
+    /// For a job that another node has forwarded: the slot that its latest run has found in another
+    /// Raft group.
     pub elsewhere: Option<u16>,
 }
 
@@ -135,8 +140,8 @@ pub(super) struct Lane<L> {
     settled_bytes: usize,
     pub awaits: LaneWait,
     pub attempts: UnitAttempts,
-    /// True while all plain writes of the lane run on the round's stage, because its scripts need
-    /// more keys than they declare.
+    /// True while all plain writes of the lane run on the round's *stage* (its private copy of the
+    /// keys), because the lane's scripts need more keys than they declare.
     pub stages_writes: bool,
     /// The time that the lane has taken in its latest round.
     pub took: Duration,
@@ -328,7 +333,8 @@ impl<L> PendingJob<L> {
         }
     }
 
-    /// Fails the unsettled steps before `end` with this error.
+    /// Fails the unsettled steps before `end` with this error: they are not done, or their fate is
+    /// unknown.
     fn refuse(&mut self, end: usize, unserved: Unserved) {
         if self.settled == 0 && end == self.job.steps.len() {
             (self.settled, self.end) = (end, Some(JobEnd::Unserved(unserved)));

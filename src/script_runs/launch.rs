@@ -4,6 +4,11 @@
 //! Each *lane* (the jobs of one client) gets one turn, in which it runs *units* (a script, a plain
 //! command or a MULTI) until the round is full. A unit that cannot finish is interrupted, and its
 //! lane waits for the cause: a request in flight, a claim, memory or the disk.
+//!
+//! A *job* is the scripts of a pipeline with the commands between them, or a MULTI. A key is
+//! *contended* if other writers keep changing it. A unit on such a key is *delegated* (the leader
+//! runs it), or waits for a *claim* (the leader delays other writes). A *local* round only reads
+//! this node's state, however old, and needs no request.
 
 use std::collections::BTreeSet;
 use std::mem;
@@ -40,15 +45,15 @@ struct RoundBatch {
     ran: Vec<LaunchedUnit>,
     /// The rounds in flight that hold earlier units of the same lanes.
     follows: Vec<RequestId>,
-    /// The ids of the forwarded jobs in the round.
+    /// The ids of the round's jobs that other nodes have forwarded to this Raft group.
     forwarded: Vec<ForeignId>,
-    /// True if one of the clients has seen a feature level at which later rounds may build on this
-    /// one.
+    /// True if one of the clients has seen a feature level (the version of formats that all members
+    /// understand) at which later rounds may build on this one.
     has_pipelines: bool,
     /// True if the store may lack entries that one of the jobs must see.
     lacks_read_index: bool,
-    /// True if the log's time may be too old for one of the jobs. A *tick* entry advances that
-    /// time.
+    /// True if the log's time may be too old for one of the jobs: a key may be *overdue*, expired
+    /// by this node's clock but not yet by the log's. A *tick* entry advances that time.
     lacks_tick: bool,
     /// The lanes that need a ReadIndex before they run.
     stale: Vec<LaneId>,

@@ -9,6 +9,9 @@
 //! | unit | steps that take effect atomically: one step of a pipeline, or a whole MULTI |
 //! | lane | the jobs of one client, in order |
 //! | round | units of many lanes that run together, and share one log entry |
+//! | cold | a value that is only on disk |
+//! | feature level | the version of commands and formats that all members understand |
+//! | standby | a member that never votes or leads |
 //!
 //! **A script runs at the node of its client, and the log holds only its effects.** A logged script
 //! that crashes its interpreter would stop every node, and again at each restart; another version

@@ -2,15 +2,16 @@
 //! waste the leader's time. This file delays the next round a little, so that it grows.
 //!
 //! The workers of a job queue keep many steps (script calls) going, but send them one by one. A
-//! fast log answers each step before the next few arrive, so the commit delay never begins, and
-//! entries take more than a quarter of the leader's time. The next round therefore *lingers* until
-//! the node has half of its recent peak of open steps. The clients work on the other half
-//! meanwhile.
+//! fast log answers each step before the next few arrive, so the delay for many scripts in flight
+//! (`requests.rs`) never begins, and entries take more than a quarter of the leader's time. The
+//! next round therefore *lingers* until the node has half of its recent peak of open steps. The
+//! clients work on the other half meanwhile.
 //!
 //! That peak is only an estimate of the clients' steps, so the time is bounded too.
 //!
-//! A follower also lingers after the answer to a delegated round, until its clients are back.
-//! Otherwise the first of them would leave in a round of their own, and rounds would only shrink.
+//! A follower also lingers after the answer to a delegated round (one that the leader has run for
+//! it), until its clients are back. Otherwise the first of them would leave in a round of their
+//! own, and rounds would only shrink.
 
 use std::time::Duration;
 
@@ -39,7 +40,7 @@ const TIME_MIN: Duration = Duration::from_micros(500);
 /// The longest wait.
 const TIME_MAX: Duration = Duration::from_millis(4);
 
-/// The jobs that wait or are in flight, and their steps.
+/// The jobs (the scripts of one pipeline or MULTI) that wait or are in flight, and their steps.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct OpenJobs {
     pub jobs: usize,

@@ -2,8 +2,9 @@
 //! would stall the others. Instead its *lane* (the jobs of its client) waits while a reader thread
 //! loads the value.
 //!
-//! The declared keys of a job are loaded before the job begins. A run that meets any other cold
-//! value or page is abandoned, and the job runs again once the value is loaded.
+//! The declared keys of a *job* (the scripts of one pipeline or MULTI) are loaded before the job
+//! begins. A run that meets any other cold value or page is abandoned, and the job runs again once
+//! the value is loaded.
 
 use std::mem;
 use std::time::Duration;
@@ -27,7 +28,8 @@ const FUTILE_PAUSE: Duration = Duration::from_secs(1);
 impl<L> Scripts<L> {
     /// Lets a lane wait while a reader loads its declared keys. Returns whether it waits.
     pub(super) fn awaits_values(&mut self, node: &dyn ScriptNode, id: LaneId) -> bool {
-        // Other writers wait for the end of a claim, and the lane would need a new one.
+        // While this node has a claim, the leader delays other writers. They would wait for the
+        // disk too, and the lane would need a new claim.
         if self.claim.is_some() {
             return false;
         }

@@ -21,7 +21,8 @@ const READING_STEP_BYTES: usize = 256 << 10;
 pub(super) struct RoundReservation {
     /// `None` while the round is small.
     pub reserved: Option<Reserved>,
-    /// The bytes that the request of the current job holds. The job must not wait for them.
+    /// The bytes that the client's request for the running script holds. The script must not wait
+    /// for them.
     pub request_bytes: usize,
     /// The bytes that the round has last asked for.
     needed: usize,

@@ -16,13 +16,16 @@
 //! A script *may go* if the leader can run it, has not declined it, and has not run it in vain too
 //! often. A script has *lost little* until it has had several conflicts, or a long run that did not
 //! count.
+//!
+//! A key is *contended* after repeated conflicts. A shared claim covers all contended keys for one
+//! *round* (a batch of units with one log entry). A *long claim* serves one unit alone.
 
 use std::time::Duration;
 
-/// A job gets a long claim after this many conflicts.
+/// A unit gets a long claim after this many conflicts.
 const CONFLICTS_BEFORE_LONG_CLAIM: u32 = 4;
 
-/// A job also gets a long claim once its lost runs have taken this long, because it would hardly
+/// A unit also gets a long claim once its lost runs have taken this long, because it would hardly
 /// fit into a short claim.
 const LOST_BEFORE_LONG_CLAIM: Duration = Duration::from_millis(20);
 
@@ -58,8 +61,8 @@ pub(super) enum PlacementEvent {
     ContendedKey,
     /// The unit's run has not counted, because a key had changed.
     Conflict {
-        /// False if the feature level has no long claims, or another loser of the same round gets
-        /// one.
+        /// False if the cluster's feature level (the version that all members understand) has no
+        /// long claims, or another loser of the same round gets one.
         may_claim: bool,
         /// True if the unit reads only this node's state.
         is_local: bool,
@@ -73,7 +76,8 @@ pub(super) enum PlacementEvent {
 pub(super) enum Delegable {
     No,
     Yes,
-    /// The leader can run the unit, and should: this node is a standby, which gets no claims.
+    /// The leader can run the unit, and should: this node is a standby (a member that never votes),
+    /// which gets no claims.
     Required,
 }
 

@@ -3,7 +3,10 @@
 //! flight and those dependencies. It releases answers in the order of the dependencies, and limits
 //! how many rounds begin.
 //!
-//! A *unit* is a script, a plain command or a MULTI. A *lane* holds the jobs of one client.
+//! A *request* goes to this node's Raft replica through [`ScriptShell`], and has a [`Ticket`] as
+//! its number. It is a round's entry, a ReadIndex, or a *claim*, under which the leader delays
+//! other writes to some keys. A *unit* is a script, a plain command or a MULTI. A *lane* holds the
+//! pending units of one client. A follower may *delegate* a round: the leader runs it.
 
 use std::rc::Rc;
 use std::sync::Arc;
@@ -46,8 +49,8 @@ pub trait ScriptShell {
     /// Cancels a request, as [`Shell::cancel`](nodesync_service::Shell::cancel) does.
     fn cancel(&mut self, handle: RequestHandle) -> Option<Answer>;
 
-    /// Checks that eventual writes may enter the log, as
-    /// [`Shell::admit_merges`](nodesync_service::Shell::admit_merges) does.
+    /// Checks that eventual writes (acknowledged by this node before the log has them) may enter
+    /// the log, as [`Shell::admit_merges`](nodesync_service::Shell::admit_merges) does.
     ///
     /// # Errors
     /// The reason why the writes may not travel into the log now.
@@ -77,7 +80,8 @@ pub(super) enum TentativeResult {
     /// The unit only checks that the client's preceding write is complete, which the outcome `Done`
     /// confirms.
     Check,
-    /// The unit has run on the stage. It has this result if the outcome is `Done`.
+    /// The unit has run on the round's private copy of the keys. It has this result if the outcome
+    /// is `Done`.
     Staged(JobEnd),
     /// The unit is a plain command in the entry. The outcome is its result, unless the log has sent
     /// the command back.
@@ -108,7 +112,8 @@ pub(super) enum RequestPurpose {
     Commit(Vec<(Key, KeyState)>),
     /// A ReadIndex for a round that has only read.
     Confirm(ReadOnlyRound),
-    /// A ReadIndex before the jobs run, or the end of a claim.
+    /// A ReadIndex before the jobs run, the end of a claim, or an entry that turns a delegated
+    /// round down.
     Wait,
     /// A claim before the jobs run.
     Claim,
@@ -139,11 +144,12 @@ pub(super) struct InFlightRequest {
     pub waiting: Vec<LaneId>,
     /// Set if later rounds can follow this round, and inherit these records.
     pub staged: Option<Arc<StagedWrites>>,
-    /// The writer can install these results for as long as they are kept here.
+    /// The results that the round has computed. While they are kept here, the store can install
+    /// them instead of computing them again.
     pub _results: Option<Arc<StagedResults>>,
     /// The keys that the request writes or claims and that are not in `staged`, sorted.
     pub keys: Rc<[Key]>,
-    /// The lanes that wait because they need one of `keys`.
+    /// The lanes that wait for the answer, as a rule because they need one of `keys`.
     pub blocked_lanes: Vec<LaneId>,
     /// The rounds that hold earlier units of the same lanes.
     pub follows: Vec<RequestId>,

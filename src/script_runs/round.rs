@@ -1,9 +1,14 @@
-//! A log entry for each script would be expensive. So jobs run one after the other in a *round*:
-//! one [`OptimisticTransaction`], which becomes one entry. A later job sees the writes of the
-//! earlier jobs.
+//! A log entry for each script would be expensive. So *jobs* (the scripts of a pipeline with the
+//! commands between them, or a MULTI) run one after the other in a *round*: one
+//! [`OptimisticTransaction`], which becomes one entry. A later job sees the writes of the earlier
+//! jobs on the *stage*, the round's private copy of its keys.
 //!
 //! This file runs the steps of one *unit* (a step of a pipeline, or a whole MULTI) in the round. A
 //! savepoint after each unit lets the round end without the writes of an [`Interrupted`] unit.
+//!
+//! The steps here are EVAL, the subcommands of SCRIPT, and the commands of a MULTI. A job may be
+//! *forwarded*: another node has sent it to this Raft group, which owns its keys. Its steps then
+//! run as one unit, a *bundle*, and its result goes into the entry as a *receipt*.
 
 mod bundle;
 mod functions;
@@ -516,7 +521,8 @@ impl Round {
                 self.with(|workspace| workspace.protect(prefixes));
                 Reply::Null
             }
-            // The gateway has declined any job with a guard.
+            // Only version 0.3 sends a guard, and `groups/compat/compounds.rs` has declined its
+            // job.
             JobStep::Guard(_) => Reply::Null,
             JobStep::Logged(encoded) => {
                 let command = Command::decode_all(encoded).next().and_then(Result::ok);
@@ -579,7 +585,7 @@ impl Round {
     }
 
     /// Lets the round's entry add data at `maxmemory`, up to the hard limit. False if the cluster's
-    /// feature level has no such limit yet.
+    /// feature level (the version that all members understand) has no such limit yet.
     fn allow_oom(&self, caller: &Caller) -> bool {
         let has_hard_limit = caller.level.rules().has_memory_limit;
         // Without memory a job has its round to itself, so no other client gets this allowance.

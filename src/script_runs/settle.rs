@@ -3,7 +3,13 @@
 //! *units* (a script, a plain command or a MULTI).
 //!
 //! The units of a round count up to the first failed unit, and their clients get the replies. That
-//! unit and all later units run again. A *lane* holds the jobs of one client.
+//! unit and all later units run again, unless the request was [`Unserved`]: refused, or with an
+//! unknown fate. Then their clients mostly get an error.
+//!
+//! The file also counts conflicts, and lets a unit that keeps losing ask for a *long claim*, under
+//! which the leader delays other writes. A *lane* holds the *jobs* (pipelines or MULTIs) of one
+//! client. A store is *fresh* for a job if it has every entry that was committed when the job
+//! arrived.
 
 use std::mem;
 use std::time::Duration;
@@ -65,7 +71,8 @@ impl<L> Scripts<L> {
             if outcomes.is_some() || !matches!(purpose, RequestPurpose::Claim) {
                 lane.fresh_at = Some(ticket);
             }
-            // The entry counts as a tick. A separate tick would wait for the job's own claim.
+            // The entry counts as a tick: it advances the log's time, by which keys expire. A
+            // separate tick would wait for the job's own claim.
             if outcomes.is_some() {
                 lane.ticked_at = Some(ticket);
             }
@@ -139,7 +146,7 @@ impl<L> Scripts<L> {
             }
             // The leader's next conflict shows whether it still needs claims.
             (RequestPurpose::Claim, _) if lanes.is_empty() => return self.contention.end(),
-            // A local job is served without a leader too.
+            // A job that reads only this node's state is served without a leader too.
             (RequestPurpose::Claim, _)
                 if self.lanes[lanes[0]].first().consistency == ReadConsistency::Local =>
             {

@@ -1,4 +1,5 @@
-//! A replica's connection to its *source*, the Redis or Valkey master that it replicates.
+//! A replica's connection to its *source*, the Redis or Valkey master that it replicates, for
+//! REPLICAOF and for `nodesync import --follow`.
 //!
 //! [`Link`] logs in, sends PSYNC, and reads the RDB file of a full resynchronization (the *full
 //! copy*). It then hands out the raw bytes of the command stream, and sends `REPLCONF ACK`. All

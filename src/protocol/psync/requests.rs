@@ -21,7 +21,7 @@ pub struct ReplicationOptions {
     pub wants_functions_only: bool,
     /// `rdb-filter-only ""`: the client discards the file.
     wants_no_data: bool,
-    /// True after CLUSTER NODES: the client takes each group for a shard.
+    /// True after CLUSTER NODES: the client takes each Raft group for a shard of a Redis Cluster.
     pub knows_shards: bool,
     port: u16,
     is_valkey: bool,
@@ -53,7 +53,7 @@ pub enum SyncFile {
     Empty,
     /// The keys of the cluster.
     All,
-    /// The keys of the node's group, for `redis-cli --cluster backup`.
+    /// The keys of the node's Raft group, for `redis-cli --cluster backup`.
     Shard,
 }
 

@@ -1,5 +1,6 @@
 //! Parses a Redis replication stream or an AOF file into commands, and tracks the offset from which
-//! a replica can resume.
+//! a replica can resume. The *source* is the Redis that has written the commands. Forms that only a
+//! source may use, such as RESTORE-ASKING, are rewritten to those that clients may send.
 //!
 //! Both are sequences of RESP arrays. SELECT names the database of the next commands, and MULTI and
 //! EXEC enclose atomic commands. A [`Unit`] is one command or one whole transaction.

@@ -2,9 +2,10 @@
 //! [`Job`] travel together, as a *bundle*. `service/forwarding/plan.rs` chooses those steps. This
 //! file turns their results into the job's [`JobEnd`], and keeps pub/sub messages in order.
 //!
-//! A bundle has at least one script, and may end after any step. Its plain commands run in the
-//! scripts' optimistic transaction like those of a MULTI, and their outcomes travel as encoded
-//! replies.
+//! A job is the scripts of a pipeline with the plain commands ([`JobStep::Logged`]) between them,
+//! or a MULTI. A bundle has at least one script, and may end after any step. Its plain commands run
+//! in the scripts' optimistic transaction like those of a MULTI, and their *outcomes* (results that
+//! are not yet shaped as replies) travel encoded in bulk replies.
 
 use nodesync_base::codec::ByteForm;
 use nodesync_base::types::{Failure, Outcome, Rejected, Unknown, Unserved};
@@ -80,8 +81,9 @@ impl Job {
         }
     }
 
-    /// The result of a job whose bundle was not served. The next plain command that is certainly
-    /// not done gets its own try, because it may be for another group.
+    /// The result of a job whose bundle was not served: it was refused, or its fate is unknown. The
+    /// next plain command that is certainly not done gets its own try, because it may be for
+    /// another group.
     pub fn unserved_elsewhere(&mut self, why: Unserved) -> JobEnd {
         if self.is_transaction || self.steps.len() == 1 {
             return JobEnd::Unserved(why);

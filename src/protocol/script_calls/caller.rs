@@ -2,6 +2,9 @@
 //! another thread or node. A [`Caller`] is a copy of the client's identity and rights. It gives
 //! each script a [`ScriptConn`], whose calls pass the same admission checks and the same command
 //! table as those of a real connection.
+//!
+//! A *job* is the scripts of one pipeline or MULTI. Each script gets its own random seed. Its calls
+//! also yield their lines for MONITOR, and their events for the audit log.
 
 use std::sync::Arc;
 
@@ -59,7 +62,7 @@ pub struct Caller {
     server_info: Arc<ServerInfo>,
     user: AclUser,
     knows_users: bool,
-    /// The feature level of the cluster.
+    /// The feature level of the cluster: the version of commands that all members understand.
     pub level: Level,
     clock: UnixTime,
     /// The random state, which makes [`ConnState::lot`] differ from script to script.
@@ -70,7 +73,8 @@ pub struct Caller {
     /// outside the log.
     pub relays_messages: bool,
     audited: Option<Arc<AuditedClient>>,
-    /// True if the job goes to an older group that could not decode the client's address.
+    /// True if the job goes to a Raft group of an older version, which could not decode the
+    /// client's address.
     pub(crate) omits_address: bool,
 }
 
@@ -137,8 +141,8 @@ impl Caller {
         if user.is_unlimited() { Vec::new() } else { user.rules() }
     }
 
-    /// Moves the random state far from that of a delegated copy, however often the copy runs its
-    /// scripts.
+    /// Moves the random state far from that of the job's copy which the leader runs, however often
+    /// the copy runs its scripts.
     pub(crate) fn skip_copy(&mut self) {
         self.draws = self.draws.wrapping_add(COPY_STRIDE);
     }

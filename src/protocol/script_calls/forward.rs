@@ -1,10 +1,11 @@
 //! A script must run in the Raft group that owns its keys, which may not be the group of its
-//! client's node. This file encodes a [`Job`] for the trip there, and decodes its result on the way
-//! back. All steps of a transaction travel, but of a pipeline only the leading steps, its *bundle*
-//! (`bundle.rs`).
+//! client's node. This file encodes a [`Job`] (the scripts of a pipeline with the commands between
+//! them, or a MULTI) for the trip there, and decodes its result on the way back. All steps of a
+//! transaction travel, but of a pipeline only the leading steps, its *bundle* (`bundle.rs`).
 //!
-//! A *unit* (a script, a plain command or a MULTI) that a follower delegates to its own leader has
-//! the same byte form.
+//! A *unit* (a script, a plain command or a MULTI) that a follower *delegates*, so that its own
+//! leader runs it, has the same byte form. A group's *feature level* is the version of commands and
+//! formats that all its members understand.
 
 use std::sync::Arc;
 
@@ -154,7 +155,8 @@ impl Job {
         })
     }
 
-    /// True if a travelling step can change the libraries, which only the metadata group may.
+    /// True if a travelling step can change the function libraries. Only the metadata group, which
+    /// keeps the state of the whole cluster, may change them.
     pub fn forwarded_changes_libraries(&self) -> bool {
         self.forwarded_steps().iter().any(JobStep::changes_libraries)
     }
@@ -182,7 +184,7 @@ impl Job {
     }
 
     /// Encodes the travelling steps. Only a job that `stays` on its node may see that node's
-    /// eventual writes. `text_of` finds a script by its SHA-1.
+    /// eventual writes, which the log lacks so far. `text_of` finds a script by its SHA-1.
     pub fn forward(&self, stays: bool, text_of: &dyn Fn(&[u8]) -> Option<Value>) -> Bytes {
         self.encode(self.forwarded_steps(), stays, text_of)
     }
@@ -389,7 +391,8 @@ impl DelegatedJob {
         let state = (level, clock, None);
         let mut job = Job::of_forwarded(&self.job, None, Arc::clone(server_info), state)?;
         job.origin = JobOrigin::OwnClient;
-        // A standby also delegates the jobs of clients with eventual consistency.
+        // A standby (a member that never votes) also delegates the jobs of clients with eventual
+        // consistency.
         job.consistency = ReadConsistency::Strong;
         if let (false, [JobStep::Store(queued)]) = (job.is_transaction, &mut job.steps[..]) {
             job.steps = vec![JobStep::Logged(std::mem::take(&mut queued.encoded))];

@@ -1,6 +1,10 @@
 //! A connection cannot run scripts itself, so it hands them to the node's script thread as a
 //! [`Job`], and gets a [`JobEnd`] back. A job is a list of *steps*: some script calls of a pipeline
 //! with the plain commands between them, or a whole MULTI that has a script.
+//!
+//! Scripts run optimistically: a *run* counts only if its keys are unchanged when its log entry is
+//! applied. A job whose keys are in another Raft group is *forwarded* there. A follower may also
+//! *delegate* a job on busy keys to its leader.
 
 use std::ops::Range;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -20,7 +24,8 @@ use crate::server::audit::AuditEvent;
 /// Steps of one client that take effect in order.
 #[derive(Debug)]
 pub struct Job {
-    /// A [`JobStep::Logged`] gets one outcome, and any other step one reply.
+    /// A [`JobStep::Logged`] (a plain command of a pipeline) gets one outcome, and any other step
+    /// one reply.
     pub steps: Vec<JobStep>,
     /// True if all steps must take effect atomically. Otherwise the job may end after any step.
     pub is_transaction: bool,
@@ -191,8 +196,8 @@ impl JobHandle {
 pub enum ReadConsistency {
     /// The latest state of the log.
     Strong,
-    /// The latest state of the log, and this node's eventual writes, which the job takes into the
-    /// log.
+    /// The latest state of the log, and this node's eventual writes (acknowledged before the log
+    /// has them), which the job takes into the log.
     Update,
     /// The state of this node, however old. The job cannot write.
     Local,
@@ -228,7 +233,7 @@ pub enum JobEnd {
     Discarded,
     /// The job has found no run that counts within the request time-out, and is not done.
     Overdue,
-    /// The job's request to the replica was not served.
+    /// The job's request to the Raft replica was refused, or its fate is unknown.
     Unserved(Unserved),
     /// Nothing is done, because this group does not serve one of the keys, or lacks a script.
     Elsewhere(Box<Job>),

@@ -7,7 +7,8 @@
 //! | `job` | the scripts of a pipeline, or a transaction that has one |
 //! | `caller` | the client as its scripts call commands |
 //! | `items`, `values` | replies as a script gets them; its result as a reply |
-//! | `forward` | a job in bytes, for the group that owns its keys |
+//! | `forward` | a job in bytes, for the Raft group that owns its keys, or for the leader |
+//! | `bundle` | the leading steps of a pipeline, which travel to another group together |
 
 pub mod bundle;
 pub mod caller;

@@ -34,13 +34,13 @@ impl EventClasses {
         LETTERS.iter().position(|known| *known == letter).is_some_and(|at| self.0 >> at & 1 == 1)
     }
 
-    /// True if any channel type for hash fields is on.
+    /// True if any channel type for *subkeys*, the fields of hashes, is on.
     pub fn has_subkeys(self) -> bool {
         // S, T, I and V.
         self.0 >> 16 & 0b1111 != 0
     }
 
-    /// True if the set has events that a node of feature level 8 may not know.
+    /// True if the set has events that an older Raft group, of feature level 8, may not know.
     pub fn needs_newer_level(self) -> bool {
         self.has_subkeys() || self.has(b'o') || self.has(b'c')
     }

@@ -1,7 +1,8 @@
 //! Every command may need the node's identity, password, limits or settings. [`ServerInfo`] bundles
 //! them, and all connections of a node share one.
 //!
-//! [`Limits`] bounds the memory that one client can make the node use.
+//! [`Limits`] bounds the memory that one client can make the node use. Two small cells carry news
+//! between the node and its connections: [`PurgeRequest`] and [`AwaitedFounders`].
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -133,12 +134,13 @@ pub struct Limits {
     /// 32 MiB, as for subscribers in Redis.
     pub push_bytes_max: usize,
     /// The approximate limit on the encoded commands of one proposal, or of one batch of eventual
-    /// writes, in bytes. A single command may be longer. Default 1 MiB.
+    /// writes (acknowledged before the log has them), in bytes. A single command may be longer.
+    /// Default 1 MiB.
     pub batch_bytes_max: usize,
-    /// The most pipelined commands that are executed as one run. Default 4096.
+    /// The most pipelined commands that are executed as one batch, a *run*. Default 4096.
     pub batch_commands_max: usize,
-    /// The most eventual writes that get their timestamps in one step of the core. A longer run is
-    /// stamped in parts. Default 1024.
+    /// The most eventual writes that get their timestamps in one request to the node's Raft
+    /// replica. A longer run gets them in parts. Default 1024.
     pub stamp_writes_max: usize,
     /// Wrong passwords in a row before the connection is closed. Default 8.
     pub wrong_passwords_max: u32,

@@ -5,8 +5,8 @@
 //! MSET and MULTI do not announce their length, so a request may need more memory while it holds
 //! some. Four rules prevent deadlock and starvation:
 //!
-//! - The oldest request waits for no other request of this node, only for the Raft group's turn
-//!   (`group_turn.rs`).
+//! - The oldest request waits for no other request of this node, only for the *turn*: one member of
+//!   a Raft group at a time may exceed its part of the share (`group_turn.rs`).
 //! - The others grow only while all together stay within a share of the budget.
 //! - No request overtakes one that waits.
 //! - A client that stops sending loses its place and its reservation. Its bytes still count against
@@ -81,7 +81,8 @@ impl LongRequests {
         RequestPermit { queue: Arc::clone(self), number: 0, set_aside: None }
     }
 
-    /// Takes the live peers' tickets for the group's turn, and returns this node's ticket.
+    /// Takes the live peers' tickets (their places in the queue for the group's turn), and returns
+    /// this node's ticket.
     ///
     /// Call it at each heartbeat. A node that `is_behind` with its snapshots delays the long
     /// requests of its peers.

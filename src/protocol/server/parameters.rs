@@ -26,7 +26,8 @@ use super::setting::{
 use super::setting_kind::COUNT;
 use super::setting_kind::SettingType::{Bytes, Number, OneOf, Text, YesNo};
 
-/// The name of the eviction policy. CONFIG SET changes it through the log.
+/// The name of the eviction policy. It holds for the whole cluster, so CONFIG SET changes it
+/// through the Raft log.
 pub(crate) const POLICY: &str = "maxmemory-policy";
 
 /// The settings that CONFIG SET accepts, and that have no effect.
@@ -85,7 +86,7 @@ static WITHOUT_EFFECT: &[Declaration] = &[
     ("zset-max-ziplist-value", COUNT, "64"),
 ];
 
-/// The origins of the settings that CONFIG SET changes with an effect.
+/// The sources of the settings that CONFIG SET changes with an effect.
 const APPLIED: &[SettingSource] = &[SettingSource::RowFlag, SettingSource::OwnFlag];
 
 fn changeable() -> impl Iterator<Item = &'static Declaration> {

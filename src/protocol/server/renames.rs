@@ -2,7 +2,8 @@
 //! or cannot call it at all.
 //!
 //! The command table keeps the original names. This file maps new names to them, and blocks the
-//! original name of a renamed command.
+//! original name of a renamed command. It also gives the new names to the stream that a Redis
+//! replica of this node reads.
 
 use std::fmt;
 

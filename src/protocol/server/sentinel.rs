@@ -1,5 +1,5 @@
 //! Lets clients of Redis Sentinel find the Raft leader. Each node answers SENTINEL, and publishes
-//! Sentinel's events, as if it were a Sentinel that watches its own group.
+//! Sentinel's events, as if it were a Sentinel that watches its own Raft group.
 //!
 //! The leader is the master, the other members are its replicas, and all members are the
 //! sentinels. `service/discovery/sentinel.rs` decides when a node names a master.
@@ -37,7 +37,8 @@ impl Default for SentinelSettings {
 pub enum SentinelQuery {
     /// GET-MASTER-ADDR-BY-NAME.
     MasterAddress {
-        /// True to answer null instead of an error while there is no master.
+        /// True to answer null instead of an error while there is no master. Clients differ in
+        /// which of the two sends them on to the next sentinel.
         prefers_null: bool,
     },
     /// MASTER.

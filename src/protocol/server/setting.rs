@@ -119,7 +119,7 @@ settings! {
     OwnFlag {
         /// The zone that the node announces to clients and peers; empty for none.
         AVAILABILITY_ZONE: String = ("availability-zone", Zone, "");
-        /// The memory for the feed of CHANGES; 0 for no feed.
+        /// The memory for the feed of recent writes that the command CHANGES reads; 0 for no feed.
         FEED_MEMORY: u64 = ("feed-memory", Bytes, "0");
         /// The time for which the state before a flush is kept. 0 purges the kept states.
         KEEP_FLUSHED: Duration = ("keep-flushed", Time(Seconds, 0, i64::MAX), "3600");
@@ -129,7 +129,7 @@ settings! {
         MASTERUSER: String = ("masteruser", Text, "");
         /// The most clients at a time. A start lowers it to the limit on open files.
         MAXCLIENTS: u64 = ("maxclients", Number(1, u32::MAX as i64), "10000");
-        /// The limit on all data, in memory and on disk; 0 for no tiering.
+        /// The limit on all data, in memory and on disk; 0 to keep all values in memory.
         MAXDISK: u64 = ("maxdisk", Bytes, "0");
         /// The limit on the data in memory; 0 for none. A node begins with half of its memory.
         MAXMEMORY: u64 = ("maxmemory", Bytes, "0");
@@ -151,7 +151,7 @@ settings! {
     }
 }
 
-/// The rows with one of these origins.
+/// The rows with one of these sources.
 pub(super) fn declared(origins: &[SettingSource]) -> impl Iterator<Item = &'static Declaration> {
     let rows = TABLE.iter().zip(ORIGINS);
     rows.filter(|(_, origin)| origins.contains(origin)).map(|(row, _)| row)

@@ -61,7 +61,7 @@ pub struct ShardNode {
     pub heard_ms: u64,
     /// The member's availability zone.
     pub zone: Option<String>,
-    /// False if the member is known to be a standby, or in maintenance.
+    /// False if the member is known to be a standby, which never votes or leads, or in maintenance.
     pub should_lead: bool,
 }
 

@@ -3,8 +3,13 @@
 //! side. It chooses the scripts, sends them as a proposal, and takes their results from the
 //! leader's entry.
 //!
-//! A *unit* is one script or one MULTI. A *lane* has the jobs of one client, in order. The units
-//! that travel in one proposal are a *round*.
+//! A *job* is the scripts of a pipeline with the commands between them, or a MULTI. A *unit* is one
+//! script, plain command or MULTI. A *lane* has the jobs of one client, in order. The units that
+//! travel in one proposal are a *round*.
+//!
+//! Only scripts that have ended quickly at this node are delegated. A call is *suspect* until the
+//! leader reports on it, because it may have crashed that leader. The file also limits the rounds
+//! in flight, so that rounds grow while the leader is busy.
 
 use std::collections::BTreeMap;
 use std::mem;
@@ -229,7 +234,9 @@ impl<L> Scripts<L> {
         let steps = &job.steps[job.unit_at(at)];
         let needs_overlay = match job.consistency {
             ReadConsistency::Strong => false,
-            // Only a member that is still draining has eventual writes.
+            // Eventual writes live only at this node until they enter the log, so the leader would
+            // miss them. A standby (a member that never votes) has them only from before its
+            // demotion.
             ReadConsistency::Update => !node.is_standby() || store.slots.overlaid() > 0,
             ReadConsistency::Local => true,
         };

@@ -4,6 +4,9 @@
 //!
 //! The leader logs a report with the replies, followed by the effects, under the id of the
 //! follower's proposal. If any unit cannot run here, the leader declines the whole round.
+//!
+//! A round runs on the uncommitted writes of earlier rounds. Under a *claim* the leader delays
+//! other writes to the claimed keys.
 
 use std::cell::Cell;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -63,7 +66,7 @@ enum DelegatedUnit {
 }
 
 impl DelegatedRound {
-    /// True if the round runs only while no request is in flight.
+    /// True if the round runs only while none of the scheduler's Raft requests is in flight.
     pub fn needs_drain(&self) -> bool {
         self.runs >= RUNS_BEFORE_DRAIN
     }

@@ -2,8 +2,10 @@
 //! pub/sub message leaves during a run. This file chooses how each message reaches its subscribers
 //! afterwards, in the order in which the client has published.
 //!
-//! A *scripted* message comes from `redis.call`. A *carried* message comes from a plain PUBLISH
-//! that is a step of the job.
+//! A *job* is the scripts of a pipeline with the commands between them, or a MULTI. A *forwarded*
+//! job runs in the Raft group that owns its keys, away from its client's node. A *scripted* message
+//! comes from `redis.call`. A *carried* message comes from a plain PUBLISH that is a step of the
+//! job.
 
 use nodesync_base::types::{Outcome, Publication};
 use nodesync_commands::Scripted;

@@ -1,9 +1,11 @@
-//! A trip to another Raft group for each step of a pipeline would be slow. So the first steps
-//! travel together as a *bundle*, and run as one unit: in the group that owns their keys, or in a
-//! transaction across groups.
+//! A trip to another Raft group for each step (a script or a plain command) of a pipeline would be
+//! slow. So the first steps of a [`Job`] travel together as a *bundle*, and run as one unit:
+//! *forwarded* to the group that owns their keys, or in a transaction across groups
+//! (`speculating`).
 //!
-//! This file decides where a running bundle ends, and runs its plain commands. The client's node
-//! sends the steps again that the bundle has not reached.
+//! This file decides where a running bundle ends, and runs its plain commands. A bundle ends at a
+//! limit of size or time, and before a script whose message would overtake an earlier PUBLISH. The
+//! client's node sends the steps again that the bundle has not reached.
 
 use nodesync_base::codec::ByteForm;
 use nodesync_base::types::{Failure, Outcome};
@@ -120,7 +122,7 @@ fn run_forwarded(workspace: &mut Workspace, command: Command<'_>) -> Result<Outc
     workspace.count_result(weigh(&outcome, BYTES_MAX)?).map(|()| outcome)
 }
 
-/// The weight of an outcome, unless it is too long for its bundle.
+/// The approximate length of an outcome in bytes, unless it is too long for its bundle.
 fn weigh(outcome: &Outcome, bytes_max: usize) -> Result<usize, Interrupted> {
     let too_long = || Interrupted::Failed(Reply::of_failure(Failure::TooLongToForward));
     Some(outcome.weight()).filter(|bytes| *bytes <= bytes_max).ok_or_else(too_long)

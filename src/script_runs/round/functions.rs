@@ -61,7 +61,8 @@ impl Round {
             if !function.has_flag("allow-oom") {
                 return Ok(Reply::Unserved(caller.oom_reason().into()));
             }
-            // Without memory a job has its round to itself, so no other client gets this allowance.
+            // At `maxmemory` a client has its round to itself, so no other client gets this
+            // allowance.
             self.with(|it| it.transaction.allow_oom());
         }
         let sha = library.sha[..].try_into().unwrap_or_else(|_| nodesync_lua::sha(&library.code));

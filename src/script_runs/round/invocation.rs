@@ -1,6 +1,7 @@
-//! Passes an EVAL or FCALL to a Lua interpreter. If a follower has delegated the call and the
-//! leader has never reported on it, the call is *suspect*: it may have crashed that leader. A
-//! suspect call runs in a child process, so that it cannot crash this node too.
+//! Passes an EVAL or FCALL to a Lua interpreter. A follower may *delegate* a call: it asks the
+//! leader to run the script. If the leader has never reported on such a call, the call is
+//! *suspect*: it may have crashed that leader. A suspect call runs in a child process, so that it
+//! cannot crash this node too.
 
 use nodesync_lua::{Call, Engine, Invocation, Resp};
 use nodesync_protocol::{Caller, Permits, Reply, ScriptCall};

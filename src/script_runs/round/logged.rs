@@ -5,6 +5,10 @@
 //! As a rule a plain command passes through to the entry unchanged, and so cannot conflict. Only a
 //! write whose result a script may need runs on the *stage*, the round's private copy of its keys.
 //! Otherwise that script would wait for a commit.
+//!
+//! The file also lets scripts run ahead on two guesses, which the log validates: the effects of
+//! their client's writes in flight, and that the keys of a WATCH are unchanged. A *job* is the
+//! steps of one client's pipeline.
 
 use std::collections::BTreeSet;
 
@@ -107,7 +111,8 @@ impl Round {
     }
 }
 
-/// True if this group serves all keys of a command, and none is locked.
+/// True if this node's Raft group serves all keys of a command, and no transaction across groups
+/// has locked one. Always true in a cluster of one group, whose layout revision is 0.
 fn is_served(workspace: &Workspace, command: &Command<'_>) -> bool {
     if workspace.transaction.store().layout_revision() == 0 {
         return true;

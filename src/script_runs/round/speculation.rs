@@ -4,6 +4,9 @@
 //!
 //! A script may be suspended until another group answers. [`SpeculativeRun`] keeps the position, so
 //! that the run can go on there.
+//!
+//! A transaction has one *part* for each client: plain commands, or a *job* with scripts. It runs
+//! again until a run needs no guess.
 
 use std::mem;
 use std::rc::Rc;
@@ -19,7 +22,7 @@ use crate::speculation::{Branches, PartResult, Speculation, TransactionPart, run
 /// The state of a run that stays with the interpreter while one of its scripts is suspended.
 pub(crate) struct SpeculativeRun {
     round: Round,
-    /// The position of the current part of the transaction.
+    /// The position of the current part among the transaction's `client_parts`.
     work: usize,
     ends: Vec<PartResult>,
     is_stale: bool,

@@ -7,6 +7,9 @@
 //! earlier writes to them. So a call is identified by its bytes and by the latest of those writes,
 //! and its outcome holds in every later run that makes the same call. A *blind write*, such as a
 //! plain SET, has an outcome that is known without asking.
+//!
+//! A group executes calls on a *stage*, a private copy of their keys, and commits nothing yet. The
+//! coordinator does so itself for its own group. An *attempt* is all runs of one try to commit.
 
 mod long_values;
 #[cfg(test)]
@@ -99,7 +102,8 @@ pub struct Branches {
     /// The working memory of the attempt.
     pub memory: AttemptReservation,
     staging: Option<LongValueStaging>,
-    /// The groups that may lack the newest feature level, each with its level if that is known.
+    /// The groups that may lack the newest feature level (the version of commands that all their
+    /// members understand), each with its level if that is known.
     pub older_groups: BTreeMap<GroupId, Option<Level>>,
     /// An older group that cannot decode one of the calls. The attempt must end before it sends any
     /// call.
@@ -322,7 +326,8 @@ impl Branches {
         self.calls[position].result = Some((outcome, Effect::Same));
     }
 
-    /// True for a blind write on this node's group that need not wait for a lock or a merge.
+    /// True for a blind write on this node's group that need not wait for a lock, or for eventual
+    /// writes to enter the log.
     fn may_skip_stage(&self, command: &Command<'_>, id: TransactionId) -> bool {
         blind_outcome(command).is_some()
             && self.store.slots.overlaid() == 0
@@ -348,7 +353,8 @@ impl Branches {
         own: GroupId,
         id: TransactionId,
     ) -> Option<LocalRun> {
-        // The client may have seen eventual writes, which must enter the log first.
+        // The client may have seen eventual writes, which only this node has. They must enter the
+        // log first.
         if self.store.slots.overlaid() > 0 {
             return None;
         }

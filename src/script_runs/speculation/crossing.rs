@@ -7,6 +7,10 @@
 //! coordinator fetches them, runs the command on a scratch keyspace, and writes the results back. A
 //! long result travels in parts. COPY and RENAME do not even fetch a long value: they run on a
 //! placeholder, and the parts come from the source's group.
+//!
+//! This file is the entry for each command of such a transaction, including EXEC, WATCH and
+//! PUBLISH. A call whose group has not answered yet gets a *guess* as its outcome, and the
+//! transaction *runs* again later. A value's *weight* is its approximate memory.
 
 use std::collections::BTreeMap;
 

@@ -1,6 +1,7 @@
-//! The coordinator of a transaction across groups holds commands, outcomes and values of unknown
-//! size. This file reserves them in the node's working memory, for one *attempt* of the
-//! transaction. An attempt that gets no memory ends and frees all that it holds, so two attempts
+//! The coordinator of a transaction across Raft groups holds commands, outcomes and values of
+//! unknown size. This file reserves them in the node's *working memory* (its budget for requests
+//! and replies), for one *attempt* to commit the transaction. An attempt may *run* its commands
+//! several times. An attempt that gets no memory ends and frees all that it holds, so two attempts
 //! never wait for each other.
 
 use std::sync::Arc;

@@ -8,7 +8,8 @@
 //! keys of the coordinator's own group need no guess, because they run on its store at once. A
 //! plain SET or MSET needs none either.
 //!
-//! A script that still needs guesses after several runs is suspended at its calls instead.
+//! A script that still needs guesses after several runs is suspended at its calls instead. This
+//! file has [`Speculation`], the state of a transaction between two runs.
 //!
 //! | file | idea |
 //! |---|---|
@@ -50,7 +51,7 @@ pub const RUNS_BEFORE_SUSPENSION: u64 = RUNS_BEFORE_COPIES + 2;
 pub enum TransactionPart {
     /// Encoded commands.
     Commands(Vec<Bytes>),
-    /// A job with scripts.
+    /// The scripts of a pipeline with the commands between them, or a MULTI with a script.
     Job(Box<Job>),
 }
 

@@ -2,6 +2,9 @@
 //! entry. The coordinator *stages* such a value: it sends the value in parts to the group of its
 //! key, which keeps it invisible. The next run of the transaction then calls a short command,
 //! `PutStaged`, which publishes the value. This file tracks the wanted and the staged values.
+//!
+//! The coordinator *runs* a transaction repeatedly, with guesses for the outcomes that other groups
+//! have not reported yet, until a run needs no guess. A value's *weight* is its approximate memory.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -38,7 +41,8 @@ pub struct LongWrite {
 
 /// Where a [`LongValue`] is.
 pub enum ValueSource {
-    /// The value is the outcome of the last of some commands on a group's stage.
+    /// The value is the outcome of the last of some commands, which a group executes without
+    /// committing them.
     Stored {
         /// The group that has the value.
         group: GroupId,
@@ -63,7 +67,8 @@ pub(super) struct LongValueStaging {
     transaction: TransactionId,
     /// A heavier value is long.
     short_bytes_max: usize,
-    /// The groups whose feature level has staged values. Empty once values must travel whole.
+    /// The groups whose members are all new enough to stage values. Empty once values must travel
+    /// whole.
     groups: Vec<GroupId>,
     staged: BTreeMap<ValueOrigin, StagedValue>,
     wanted: Option<LongValue>,

@@ -9,6 +9,9 @@
 //! So a run waits only if the guesses of the previous run have gained little, and only for a quota
 //! of calls. Then it guesses, because the remaining calls may be independent. The quota doubles
 //! each time, so all runs together make a small multiple of the script's calls.
+//!
+//! A *run* is one execution of the transaction's scripts. A call's *index* is its place in the
+//! current run, and its *position* is its place among the calls of all runs.
 
 use std::collections::BTreeSet;
 
@@ -60,7 +63,8 @@ pub(super) struct WaitState {
     is_suspendable: bool,
     /// True from the first awaited call of a command until the script repeats that command.
     pub is_waiting: bool,
-    /// The positions of the awaited calls, each after the writes that it depends on.
+    /// The positions of the calls that the suspended script waits for, each after the writes that
+    /// it depends on.
     pub awaited: Vec<usize>,
 }
 
@@ -75,8 +79,9 @@ impl WaitState {
         self.policy != WaitPolicy::Never
     }
 
-    /// True if the scratch keyspace must skip the call with this index. A suspended command runs
-    /// twice: its calls before the awaited one count the first time, and the others the second.
+    /// True if the scratch keyspace, which makes the guesses, must skip the call with this index. A
+    /// suspended command runs twice: its calls before the awaited one count the first time, and the
+    /// others the second.
     pub fn is_duplicate(&self, index: usize) -> bool {
         self.is_waiting || index < self.current.last_wait
     }
