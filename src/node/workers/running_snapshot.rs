@@ -1,10 +1,12 @@
-//! Back pressure from a snapshot that is being written to the apply thread.
+//! Pauses the apply thread, which executes committed log entries, when a snapshot that is being
+//! written would otherwise exhaust the memory.
 //!
 //! A snapshot keeps each value alive that later entries replace. A few BITOPs replace all data in
 //! less time than the disk needs to write it, and no limit counts the old values. So the apply
 //! thread watches the size of the process, and waits for the snapshot before memory runs out.
-//! Clients see slow writes, and no error. The thread waits in the same way for *garbage*: deleted
-//! data that is not yet freed.
+//! Clients see slow writes, and no error. The thread waits in the same way for backups, and for
+//! *garbage*: deleted data that is not yet freed. Before it copies the pages of a huge value, it
+//! may also wait for the clients that still read that value.
 //!
 //! The thread that works on a snapshot or on garbage keeps a [`SnapshotHold`], and drops it at the
 //! end. [`RunningSnapshots`] has the other ends of those holds.
@@ -112,12 +114,12 @@ impl RunningSnapshots {
         self.backups.retain(|backup| !backup.has_ended());
     }
 
-    /// True if a snapshot or a backup may share the slots.
+    /// True if a snapshot or a backup may still share the store's maps of keys.
     pub fn is_any_running(&self) -> bool {
         self.all().any(|running| !running.has_ended())
     }
 
-    /// True if a backup shares the records, even if it has given the slots back.
+    /// True if a backup still shares values with the store, even if it has released the maps.
     pub fn is_backup_running(&self) -> bool {
         self.backups.iter().any(|backup| !backup.has_ended())
     }
@@ -155,7 +157,7 @@ impl RunningSnapshots {
         self.own.iter().chain(&self.backups)
     }
 
-    /// Waits for the ends of snapshots if memory is short.
+    /// Waits for each running snapshot during which the process has grown too far.
     fn wait_if_short(&self, shared: &Shared) {
         if self.measured_at.get().is_some_and(|at| at.elapsed() < MEASURE_INTERVAL) {
             return;
@@ -170,7 +172,7 @@ impl RunningSnapshots {
     }
 }
 
-/// The other end of a [`SnapshotHold`].
+/// The other end of a [`SnapshotHold`]. Setting `awaited` tells its holder that writes wait.
 #[derive(Clone)]
 struct RunningSnapshot {
     /// Disconnected when the snapshot has freed its values.

@@ -2,8 +2,17 @@
 //! blocks no other command.
 //!
 //! One interpreter serves all clients of a node, as in Redis. [`Scripts`] schedules the scripts,
-//! but does no I/O. This thread feeds it from a mailbox with new jobs and with the answers to its
-//! requests, and returns the results to the clients. The two adapters below connect it to the node.
+//! but does no I/O. This thread feeds it from a mailbox, and returns the results to the clients.
+//! The mailbox brings:
+//!
+//! - *jobs*: the scripts of a client's pipeline or transaction. Waiting jobs run together in a
+//!   *round*, whose writes become one log entry.
+//! - *answers* of the Raft replica (`core`) to those proposals. A *ticket* names the request.
+//! - *delegated rounds*: scripts that a follower lets this leader run, because their keys are
+//!   contended.
+//! - *speculations*: trial runs of scripts whose keys are in several Raft groups.
+//!
+//! The two adapters below connect [`Scripts`] to the node.
 
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -33,7 +42,8 @@ use crate::threading::waker::waker;
 /// The most bytes of a script's message in the node's log.
 const MESSAGE_BYTES_MAX: usize = 1 << 10;
 
-/// The isolated interpreter, a child process, ends this long after its latest script has begun.
+/// A script that may crash the interpreter runs isolated, in a child process. The child ends this
+/// long after its latest script has begun.
 const CHILD_LIFE: Duration = Duration::from_secs(2);
 
 /// The isolated interpreter between two scripts, with the time of its end.
@@ -87,7 +97,8 @@ pub fn run(shared: &Arc<Shared>) {
     }
 }
 
-/// Gives the jobs that have ended to their clients.
+/// Gives ended jobs to their clients, finished speculations to the coordinator of their
+/// transaction, and the scripts' commands to MONITOR.
 fn hand_over(shared: &Shared, scripts: &mut Scripts<JobOwner>) {
     for (ticket, speculation) in scripts.take_speculated() {
         shared.groups.give(GroupInput::Speculated(ticket, speculation));

@@ -1,9 +1,14 @@
 //! The thread `snapshot`, which does the bulk work that must delay neither the thread `wal` nor the
 //! thread `apply`.
 //!
-//! It writes snapshots, verifies those of peers, makes spare log segments, reads long values for
-//! digests, and frees large amounts of garbage. [`nodesync_persistence`] manages the files. Between
-//! its jobs, the thread measures the disk and checks that the node's files still exist.
+//! It writes this node's snapshots, verifies and installs those of peers, preallocates *spare* log
+//! segments, computes the digests by which replicas compare their data, and frees large amounts of
+//! *garbage* (deleted values). It reports results to the Raft replica (`core`).
+//! [`nodesync_persistence`] manages the files. Between these tasks, the thread measures the disk
+//! and checks that the node's files still exist.
+//!
+//! With *tiering*, a snapshot moves long values into value files, and memory keeps only a *stub*
+//! that points there. `flushes` keeps the data from before a FLUSHALL, so that it can be undone.
 //!
 //! It makes no spare segment while it writes a snapshot. A log that fills more than one segment in
 //! that time makes its next segment itself.
@@ -49,7 +54,7 @@ fn write(
     let rested = Cell::new(Instant::now());
     snapshots.write(snapshot, &|| {
         fail_if_stopping(stop)?;
-        // A rest would only delay the writes that wait for this snapshot.
+        // A rest would only delay the writes that lack memory until this snapshot ends.
         if !hold.is_awaited() {
             thread::sleep(rested.get().elapsed().min(REST_MAX));
         }
@@ -175,7 +180,8 @@ fn note_sizes(shared: &Shared, watch: &FileWatch) {
     shared.samples.dir_bytes.store(watch.bytes(), Ordering::Relaxed);
 }
 
-/// Asks for a snapshot if that would free value files. Returns the size of the data.
+/// Asks for a snapshot if that would free value files with deleted values. Returns the size of the
+/// data.
 fn look_for_garbage(shared: &Shared, data_bytes_before: u64) -> u64 {
     let data_bytes = shared.store.stats().memory();
     let headroom = shared.core.status().disk_headroom.unwrap_or(0);
@@ -247,7 +253,8 @@ fn arrived(shared: &Shared, from: NodeId, meta: SnapshotMeta, part: SnapshotFile
     install(shared, from, verify(shared, part, meta));
 }
 
-/// Installs the result of a catch-up by digests. Signals `done` only after a success.
+/// Installs the result of a catch-up by digests, which fetches only the data that differs from a
+/// peer's. Signals `done` only after a success.
 fn fetched(shared: &Shared, state: FetchedState<FileDisk>, done: &Sender<()>) {
     let (from, _second_state) = (state.from, shared.gauge.old_values.hold());
     let imported = state.import(shared.files.snapshots(), &|| fail_if_stopping(&shared.stop));

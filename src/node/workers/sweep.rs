@@ -1,9 +1,10 @@
-//! The thread `sweep`, which makes the proposals that no client's thread makes.
+//! The thread `sweep`, which proposes the node's background writes to the Raft replica (`core`).
 //!
 //! Expiry and eviction must be the same on all replicas, so the leader proposes them through the
 //! log. The [`Sweeper`] chooses the expired keys, and the [`Evictor`] the keys to evict. The thread
 //! also proposes changes of the members: the leader's own, and those that clients have requested.
-//! And it starts the threads `follow` and `index-expiry`.
+//! And it starts two threads once they are needed: `follow`, the link of REPLICAOF, and
+//! `index-expiry`, the upkeep of search indexes.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,10 +18,11 @@ use super::index_expiry::IndexUpkeepThread;
 use crate::state::shared::Shared;
 use crate::threading::waiter::Waiter;
 
-/// Sweeps until the node ends.
+/// Sweeps until the node ends. A message on `sooner` ends a sleep early.
 pub fn run(shared: &Arc<Shared>, sooner: &Receiver<()>) {
     let (mut sweeper, waiter) = (Sweeper::default(), Arc::<Waiter>::default());
-    // A group that extends a cluster takes the policies of that cluster.
+    // A new Raft group that has yet to enter an existing cluster (`is_outside`) takes the eviction
+    // policies of that cluster, not its own setting.
     let configured = shared.config.eviction_policy.clone().filter(|_| !shared.is_outside());
     let mut evictor = Evictor::new(configured, Rng::new(shared.boot.id()));
     let (mut follow, mut index_expiry) = (FollowThread::default(), IndexUpkeepThread::default());
@@ -48,7 +50,8 @@ pub fn run(shared: &Arc<Shared>, sooner: &Receiver<()>) {
 /// The evictor's next step.
 fn evict(shared: &Shared, evictor: &mut Evictor) -> BackgroundStep {
     let Shared { core, store, .. } = shared;
-    // Wait for an edited policy: it may keep the keys that the former policy would evict.
+    // Wait until the log has this node's edited `maxmemory-policy`: it may keep the keys that the
+    // former policy would evict.
     let may_evict = store.policies().any_evicts()
         && core.leader() == Some(shared.id)
         && !shared.awaits_policy();

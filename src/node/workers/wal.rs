@@ -1,9 +1,10 @@
 //! The thread `wal`, which makes the Raft log durable. Raft may vote or acknowledge only after a
 //! sync, and a sync is slow.
 //!
-//! So the thread writes all queued records with one write and one sync. Then it releases the
-//! messages that waited for the sync, and reports the job to the replica. This is group commit
-//! without a timer: the more work is queued, the larger the batch.
+//! A *job* is a batch of log records from the Raft replica (`core`), with the messages that may
+//! leave only once the records are durable. The thread writes all queued jobs with one write and
+//! one sync. Then it releases their messages, and reports the last job to the replica. This is
+//! group commit without a timer: the more work is queued, the larger the batch.
 //!
 //! | failure | meaning | reaction |
 //! |---|---|---|
@@ -13,6 +14,10 @@
 //!
 //! In all three cases no message is released and no job is reported. So a record that is not
 //! durable is neither promised to a peer nor counted.
+//!
+//! Between batches the thread manages the log's disk space. It measures the free space
+//! (*headroom*), drops segments that a snapshot has made obsolete, and has the thread `snapshot`
+//! preallocate a *spare* segment.
 
 use std::time::{Duration, Instant};
 
@@ -145,7 +150,8 @@ fn provide_space(
     was_low
 }
 
-/// Lets the cold values of new entries load while the log syncs.
+/// Tells the apply thread of new entries, so that their *cold* values, which are only on disk, load
+/// while the log syncs.
 fn announce_entries(shared: &Shared, records: &[WalRecord]) {
     if shared.store.has_cold() {
         let entries = records.iter().filter_map(|record| match record {

@@ -4,6 +4,9 @@
 //! database; database 0 has no prefix. A command is first parsed with the client's keys, and then
 //! gets their stored names. So ACL checks, limits and error texts never see a stored name, and no
 //! value is copied.
+//!
+//! The same pass checks the database numbers of MOVE, COPY and SWAPDB, and decodes the payload of
+//! RESTORE.
 
 use nodesync_base::types::{Database, Level};
 use nodesync_commands::table::{Args, Reply};
@@ -20,7 +23,7 @@ pub struct RequestContext<'a> {
     pub database: Database,
     /// The node's limits on databases and lengths.
     pub limits: &'a Limits,
-    /// The feature level of the log.
+    /// The feature level of the log: the newest set of commands that all members understand.
     pub log: Level,
     /// True if the request may wait for memory. A script or the source of REPLICAOF may not,
     /// because its earlier writes are under way.

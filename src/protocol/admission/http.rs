@@ -24,7 +24,7 @@ pub enum HttpAccess {
     WrongPassword,
     /// The user may not call the command.
     Denied,
-    /// The node does not know its users yet.
+    /// The node does not know its users yet: they are replicated, and its copy may be stale.
     Loading,
 }
 

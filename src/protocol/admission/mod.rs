@@ -11,8 +11,13 @@
 //! So an unauthenticated client learns which commands exist, and nothing else, unless the node
 //! offers open discovery (`command::sentinel`).
 //!
-//! This file also parses *store commands*, which read or write keys. The cluster's *feature level*
-//! says which commands all members understand; the log takes no newer ones.
+//! This file also parses *store commands*, which read or write keys, and rechecks the rights of a
+//! blocked client. The cluster's *feature level* says which commands all members understand; the
+//! log takes no newer ones. A node that is still loading may know too low a level, so
+//! [`level_wait`] decides which calls must wait.
+//!
+//! `WITH strong|eventual command …` runs one store command in that consistency mode: through the
+//! Raft leader, or on this node's copy.
 
 pub mod databases;
 pub mod http;
@@ -246,7 +251,7 @@ fn check_values(call: &Call<'_>, limits: &Limits) -> Result<(), Reply> {
 ///
 /// Commands that list key names, such as KEYS, bypass the log outside MULTI, so they may pass.
 pub fn check_level(command: &Command<'_>, conn: &ConnState) -> Result<(), Reply> {
-    // An older node of another group could not read KEYRANGE.
+    // An older node of another Raft group could not read KEYRANGE.
     let avoids_log = || command.seeks_names() && command.level() < Level::STREAMS;
     if conn.may_log(command) || avoids_log() { Ok(()) } else { Err(not_allowed_yet()) }
 }

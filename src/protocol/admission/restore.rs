@@ -19,7 +19,8 @@ use crate::server::info::Limits;
 /// new encoding.
 const COPIES: usize = 4;
 
-/// The error for a request that may wait, while other requests hold the memory that decoding needs.
+/// The error "busy, not done", for a request that may wait while other requests hold the memory
+/// that decoding needs. The connection tries the request again.
 pub const SHORT_OF_MEMORY: Reply = Reply::Unserved(Unserved::Rejected(Rejected::Busy));
 
 const TOO_LARGE: &str = "OOM the value does not fit into working memory: use nodesync import";

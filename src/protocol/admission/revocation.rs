@@ -2,7 +2,10 @@
 //!
 //! A connection picks up the new rights before its next command. But subscriptions, MONITOR and
 //! tracking deliver data without a further command. So a connection that loses the right to such
-//! data is closed.
+//! data is closed, and so is a connection whose user was deleted or disabled.
+//!
+//! Users are replicated, so a starting node does not know them yet (`knows_users`). A user's
+//! `grants` are its ACL selectors. Its `life` changes when it is deleted or disabled.
 
 use std::sync::Arc;
 

@@ -1,8 +1,12 @@
-//! The handlers of the ACL subcommands. `types/users` has the model of users and their rules.
+//! The handlers of the ACL subcommands, and of CONFIG SET `requirepass`. `types/users` has the
+//! model of users and their rules.
 //!
 //! Users are replicated: every node answers from its own copy, and changes go through the Raft log.
 //! The rules of a change are checked twice. The check here lets the error name the wrong rule. The
 //! second check runs when the log entry is applied, against the user as it is then.
+//!
+//! The *node's password* (`--requirepass`) is not replicated. A user with the rule `nodepass`
+//! accepts the password of whichever node the client has connected to.
 
 use std::sync::Arc;
 
@@ -63,7 +67,8 @@ pub fn genpass(args: Args<'_>, _: &mut ConnState, _: Table) -> HandlerResult {
     submit(NodeRequest::NewPassword { digits: (bits as usize).div_ceil(4) })
 }
 
-/// The user as this node shows it, which may include the node's own password.
+/// The user as this node shows it, which may include the node's own password. Waivers, the internal
+/// selectors that switch that password off, are left out.
 fn shown(conn: &ConnState, users: &Users, name: &str) -> Option<User> {
     let node = conn.server_info.password_digest();
     Some(users.effective(name, node)?.at_node(node).without_waivers())
@@ -163,7 +168,8 @@ pub fn setuser(args: Args<'_>, conn: &mut ConnState, table: Table) -> HandlerRes
         };
         Reply::error(format!("ERR Error in ACL SETUSER modifier '{word}': {reason}"))
     };
-    // The form `!digest@node` is internal: only a node may make it, not a client.
+    // The form `!digest@node` removes a password from a `nodepass` user. It is internal: only a
+    // node may make it, not a client.
     if let Some(place) = words.iter().position(|word| is_removal_at_node(word)) {
         return Err(bad(place, &RuleError::Digest));
     }

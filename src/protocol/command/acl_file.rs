@@ -19,11 +19,11 @@ const LINE_BYTES_MAX: usize = 128 << 10;
 /// The most lines that an error names.
 const ERRORS_MAX: usize = 20;
 
-/// Redis commands that NodeSync lacks, but that ACL files for replicas, sentinels and clusters
-/// often name.
+/// Redis commands that ACL files for replicas, sentinels and clusters often name. NodeSync lacks
+/// most of them.
 ///
-/// Rules about them have no effect. Any other unknown name is an error, because it may be a
-/// mistyped restriction.
+/// A rule about a missing command has no effect. Any other unknown name is an error, because it may
+/// be a mistyped restriction.
 const ABSENT_COMMANDS: &str = "psync failover restore-asking script|debug latency|graph \
     cluster|addslots cluster|addslotsrange cluster|bumpepoch cluster|count-failure-reports \
     cluster|delslots cluster|delslotsrange cluster|failover cluster|flushslots cluster|forget \

@@ -1,5 +1,5 @@
 //! The handlers of the commands for operators and tools: MONITOR, SAVE, BACKUP, SHUTDOWN, CONFIG,
-//! SLOWLOG, COMMANDLOG, LATENCY, MEMORY and DEBUG.
+//! SLOWLOG, COMMANDLOG, LATENCY, MEMORY, DEBUG, PFSELFTEST and LOLWUT.
 //!
 //! A handler checks the arguments, and then replies at once or submits a [`NodeRequest`] for the
 //! node to answer.
@@ -71,7 +71,7 @@ pub fn bgsave(args: Args<'_>, conn: &mut ConnState) -> HandlerResult {
     reply_now(Reply::Simple("Background saving started"))
 }
 
-/// `BGREWRITEAOF`
+/// `BGREWRITEAOF`: takes a Raft snapshot, which shortens the log.
 pub fn bgrewriteaof(_: Args<'_>, _: &mut ConnState) -> HandlerResult {
     submit(NodeRequest::TakeSnapshot)
 }
@@ -84,7 +84,8 @@ pub fn lastsave(_: Args<'_>, conn: &mut ConnState) -> HandlerResult {
     reply_now(Reply::Integer((conn.node.clock.0 / 1000) as i64))
 }
 
-/// `BACKUP [CLUSTER|READ]`
+/// `BACKUP [CLUSTER|READ]`: prepares a snapshot of this node's Raft group, or with CLUSTER of all
+/// groups. READ returns the next piece of the file.
 pub fn backup(args: Args<'_>, _: &mut ConnState) -> HandlerResult {
     match args.count() {
         1 => submit(NodeRequest::Backup),
@@ -171,7 +172,8 @@ fn policy_error(reason: impl std::fmt::Display) -> Reply {
     ))
 }
 
-/// Submits a new eviction policy for the log, together with the `others` changes of this node.
+/// Submits a new `maxmemory-policy` for the log, because it holds for the whole cluster. `others`
+/// are the other changes of the same CONFIG SET, which concern only this node.
 fn set_policy(value: &[u8], others: Changes, conn: &ConnState) -> HandlerResult {
     let change: PolicyChange = String::from_utf8_lossy(value).parse().map_err(policy_error)?;
     change.check_databases(conn.server_info.limits.databases).map_err(policy_error)?;
@@ -183,7 +185,7 @@ fn set_policy(value: &[u8], others: Changes, conn: &ConnState) -> HandlerResult 
                 "no eviction until all nodes are upgraded: see feature_level in INFO",
             ));
         }
-        // Nothing is evicted at this level anyway.
+        // Some member is too old for eviction, so nothing is evicted anyway.
         return submit(NodeRequest::Configure(others));
     }
     // The node may still refuse `maxclients`, and the policy could then not be reverted.
@@ -210,18 +212,18 @@ pub fn slowlog_get(args: Args<'_>, _: &mut ConnState) -> HandlerResult {
     submit(NodeRequest::SlowLog { count: slow_count(args)?, stages: false })
 }
 
-/// `SLOWLOG STAGES [count]`: a command of its own, because clients expect exactly the six fields of
-/// `SLOWLOG GET`.
+/// `SLOWLOG STAGES [count]`: where slow writes have waited (queue, log, quorum, apply). It is a
+/// command of its own, because clients expect exactly the six fields of `SLOWLOG GET`.
 pub fn slowlog_stages(args: Args<'_>, _: &mut ConnState) -> HandlerResult {
     submit(NodeRequest::SlowLog { count: slow_count(args)?, stages: true })
 }
 
-/// `SLOWLOG EXECUTION [count]`
+/// `SLOWLOG EXECUTION [count]`: the slow commands with their execution times.
 pub fn slowlog_execution(args: Args<'_>, _: &mut ConnState) -> HandlerResult {
     submit(NodeRequest::SlowExecutions(slow_count(args)?))
 }
 
-/// `SLOWLOG TRANSACTIONS [count]`
+/// `SLOWLOG TRANSACTIONS [count]`: the slow and the latest transactions across Raft groups.
 pub fn slowlog_transactions(args: Args<'_>, _: &mut ConnState) -> HandlerResult {
     submit(NodeRequest::SlowTransactions(slow_count(args)?))
 }

@@ -72,7 +72,8 @@ pub fn audit_denial(conn: &ConnState, spec: &CommandSpec, denied: Denied<'_>) {
     let args = vec![denied.reason.as_str().into(), shortened(denied.object)];
     let event = AuditEvent { args, result: "NOPERM".into(), ..event };
     if conn.is_script {
-        // The script may run again, so hold its events back until the final execution.
+        // A script runs again after a conflict with another write, so hold its events back until
+        // the final execution.
         *conn.script_denial.lock() = Some(Box::new(event));
     } else {
         event.record();

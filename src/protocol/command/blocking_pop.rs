@@ -23,7 +23,8 @@ pub struct BlockingPop {
     /// The stored names (with the database prefix) of the keys, in the order in which they are
     /// tried.
     pub keys: Vec<Key>,
-    /// What the command waits for at each key.
+    /// What the command waits for at each key: any element, stream entries after an id, or entries
+    /// for a consumer group.
     pub awaited: Vec<Awaited>,
     /// The encoded command that pops. Its outcome is nil if no key has an element.
     pub command: Bytes,

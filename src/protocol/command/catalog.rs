@@ -1,6 +1,9 @@
 //! Clients learn arities, flags and key positions from COMMAND. This file derives its replies, each
 //! command's ACL categories, and the HELP of containers such as CLIENT from the command table.
 //!
+//! A *row* (`CommandSpec`) describes one command. Its `family` holds its subcommands, and its
+//! `group` is the group of Redis's documentation, such as `hash`.
+//!
 //! Every handler gets the table as an argument. The table names its handlers, so importing it here
 //! would make a cycle.
 

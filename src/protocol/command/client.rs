@@ -183,7 +183,8 @@ pub fn kill(args: Args<'_>, conn: &mut ConnState) -> HandlerResult {
 /// `CLIENT CAPA capability …` (Valkey 8). As in Valkey, an unknown capability is no error.
 ///
 /// Every node takes writes, so no client has to follow a redirect. `cancel-on-close` is NodeSync's
-/// own capability: see `service/shell/cancellation.rs`.
+/// own capability: closing the connection cancels its commands that no leader has yet
+/// (`service/shell/cancellation.rs`).
 pub fn capa(args: Args<'_>, conn: &mut ConnState) -> HandlerResult {
     let names = |capability| (2..args.count()).any(|at| args.is(at, capability));
     conn.profile.follows_redirects |= names("redirect");

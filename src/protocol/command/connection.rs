@@ -4,6 +4,9 @@
 //! A command about the connection changes its [`ConnState`] and replies at once. A command that
 //! only the node can answer returns a [`NodeRequest`]. The other handler files share [`reply_now`]
 //! and [`submit`] for these two cases.
+//!
+//! Users are replicated, so a starting node does not know them yet (`knows_users`). The node's own
+//! password (`--requirepass`) is not replicated; the *effective* user includes it.
 
 use std::sync::Arc;
 
@@ -51,7 +54,8 @@ pub fn parse_consistency(name: &[u8]) -> Result<Consistency, Reply> {
         .ok_or_else(|| Reply::error("ERR invalid consistency mode"))
 }
 
-/// `CONSISTENCY [strong|eventual]`. It does not end READONLY.
+/// `CONSISTENCY [strong|eventual]`: shows or sets whether the connection's commands go through the
+/// Raft leader, or use this node's copy at once. It does not end READONLY.
 pub fn consistency(args: Args<'_>, conn: &mut ConnState) -> HandlerResult {
     match args.count() {
         1 => reply_now(Reply::text(conn.profile.consistency.as_str())),
@@ -63,7 +67,7 @@ pub fn consistency(args: Args<'_>, conn: &mut ConnState) -> HandlerResult {
     }
 }
 
-/// `READONLY`
+/// `READONLY`: lets the connection's reads use this node's copy, which may be stale.
 pub fn readonly(_: Args<'_>, conn: &mut ConnState) -> HandlerResult {
     // Redis ignores READONLY at a master. So some clients send it to every node and still expect
     // the latest data; `ignore-readonly` serves them.
@@ -332,17 +336,18 @@ pub fn info(args: Args<'_>, conn: &mut ConnState) -> HandlerResult {
     submit(NodeRequest::Info { sections, database: conn.profile.database })
 }
 
-/// `LEADER`
+/// `LEADER`: the id of the Raft leader.
 pub fn leader(_: Args<'_>, _: &mut ConnState) -> HandlerResult {
     Ok(HandlerResponse::Submit(NodeRequest::Leader, ReplyShape::Leader))
 }
 
-/// `NODES`
+/// `NODES`: the members of the cluster, and their state.
 pub fn nodes(_: Args<'_>, _: &mut ConnState) -> HandlerResult {
     Ok(HandlerResponse::Submit(NodeRequest::Nodes, ReplyShape::Nodes))
 }
 
-/// `CLUSTER NODES`
+/// `CLUSTER NODES`. The client then takes each Raft group for a shard, so its SYNC gets only the
+/// keys of this node's group.
 pub fn cluster_nodes(_: Args<'_>, conn: &mut ConnState) -> HandlerResult {
     conn.replication.knows_shards = true;
     submit(NodeRequest::Shard(ShardQuery::Nodes))

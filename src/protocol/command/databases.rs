@@ -32,7 +32,8 @@ pub fn select(args: Args<'_>, conn: &mut ConnState) -> HandlerResult {
     integer(args.at(1))?;
     let selected = named(args.at(1), &conn.server_info.limits);
     // ioredis ignores a failed SELECT and continues. Its keys must not end up in another database,
-    // so refuse all commands until it selects a database that exists.
+    // so refuse its commands (`has_lost_database`) until it selects a database that exists. A
+    // successful SELECT also supersedes those of transactions in flight (`selecting`).
     conn.has_lost_database = selected.is_err();
     conn.select(selected?);
     conn.selecting = 0..0;

@@ -1,7 +1,8 @@
 //! Parses FCALL and the FUNCTION subcommands.
 //!
-//! Most become a [`JobStep`], which the Lua interpreter runs later. FUNCTION KILL and STATS must
-//! not wait for a running function, so they become a [`NodeRequest`].
+//! Most become a [`JobStep`]: a parsed command that the node's Lua interpreter runs later, on its
+//! own thread. FUNCTION KILL and STATS must not wait for a running function, so they become a
+//! [`NodeRequest`], which the node answers at once.
 
 use bytes::Bytes;
 use nodesync_base::types::libraries::Libraries;

@@ -1,5 +1,8 @@
 //! The handlers of MEMBER, by which operators and joining nodes list and change the members of a
 //! Raft group. Each handler checks its arguments, and submits a [`NodeRequest`] to the node.
+//!
+//! A *learner* is a new member that catches up before it votes. A *standby* serves reads and does
+//! not vote.
 
 use nodesync_base::types::{MemberChange, NodeId};
 use nodesync_commands::table::{Args, Reply, parse_u64, syntax_error};
@@ -34,12 +37,13 @@ pub fn list(_: Args<'_>, _: &mut ConnState) -> HandlerResult {
     submit(NodeRequest::Members)
 }
 
-/// `MEMBER FOUNDERS`
+/// `MEMBER FOUNDERS`: the cluster's name and the ids of its first members, for a node that joins.
 pub fn founders(_: Args<'_>, _: &mut ConnState) -> HandlerResult {
     submit(NodeRequest::Founders)
 }
 
-/// `MEMBER CONFIRMMOVE`
+/// `MEMBER CONFIRMMOVE`: confirms that the cluster has moved to new addresses, so that this node
+/// continues the log archive and the backups of the former ones.
 pub fn confirm_move(_: Args<'_>, _: &mut ConnState) -> HandlerResult {
     submit(NodeRequest::ConfirmMove)
 }
@@ -73,7 +77,8 @@ pub fn demote(args: Args<'_>, _: &mut ConnState) -> HandlerResult {
     submit(NodeRequest::ChangeMembers(MemberChange::Demote(parse_id(args.at(2))?)))
 }
 
-/// `MEMBER MAINTENANCE id ON|OFF`: `ON` waits until another member leads.
+/// `MEMBER MAINTENANCE id ON|OFF`: keeps a member from leading, or lets it lead again. `ON` waits
+/// until another member leads.
 pub fn maintenance(args: Args<'_>, _: &mut ConnState) -> HandlerResult {
     let (id, is_on) = (parse_id(args.at(2))?, args.at(3).eq_ignore_ascii_case(b"on"));
     if !is_on && !args.at(3).eq_ignore_ascii_case(b"off") {
@@ -87,7 +92,7 @@ pub fn remove(args: Args<'_>, _: &mut ConnState) -> HandlerResult {
     submit(NodeRequest::ChangeMembers(MemberChange::Remove(parse_id(args.at(2))?)))
 }
 
-/// `MEMBER MOVE id address`
+/// `MEMBER MOVE id address`: gives a member another address.
 pub fn relocate(args: Args<'_>, _: &mut ConnState) -> HandlerResult {
     let (id, address) = (parse_id(args.at(2))?, parse_address(args.at(3))?);
     submit(NodeRequest::ChangeMembers(MemberChange::Move { id, address }))

@@ -1,5 +1,6 @@
 //! Parses MIGRATE, which moves keys to another server. The node talks to the target, so the command
-//! becomes a [`NodeRequest`].
+//! becomes a [`NodeRequest`]. [`secrets_from`] finds the command's password, so that MONITOR and
+//! SLOWLOG can hide it.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -62,7 +63,8 @@ pub fn migrate(args: Args<'_>, conn: &mut ConnState) -> HandlerResult {
         }
         index += 1;
     }
-    // Refuse before the target has the keys: this cluster could not delete them.
+    // Under REPLICAOF the cluster is read-only. Refuse before the target has the keys: this cluster
+    // could not delete them.
     if conn.node.refuses_writes && !copies {
         return Err(Reply::Unserved(Rejected::ReadOnly.into()));
     }
@@ -73,8 +75,8 @@ pub fn migrate(args: Args<'_>, conn: &mut ConnState) -> HandlerResult {
     let database = integer(args.at(4))?;
     let port = integer(args.at(2))?.try_into().map_err(|_| not_an_integer())?;
     let host = String::from_utf8_lossy(args.at(1)).into_owned();
-    // Skip reserved names, which no key has. Skip repeated keys too: the first deletion would look
-    // like a concurrent change.
+    // Skip the names that are reserved for database prefixes, which no key has. Skip repeated keys
+    // too: the first deletion would look like a concurrent change.
     let mut seen = BTreeSet::new();
     keys.retain(|key| !Database::is_reserved(key) && seen.insert(*key));
     let keys = keys.into_iter().map(|key| conn.profile.database.qualify(key)).collect();

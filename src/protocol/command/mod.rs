@@ -1,7 +1,7 @@
 //! The command table, and the handlers of all commands that do not read or write keys.
 //!
-//! One table serves both protocols and answers COMMAND. It joins the rows of the crate `commands`
-//! with the rows in `table/`. The handlers are sorted by subject:
+//! One table serves RESP and the line protocol, and answers COMMAND. It joins the rows of the crate
+//! `commands` with the rows in `table/`. The handlers are sorted by subject:
 //!
 //! - `connection` and `client`: the connection itself, and simple requests to the node
 //! - `pubsub` and `tracking`: channels and client-side caching
@@ -9,6 +9,9 @@
 //! - `admin`: commands for operators and tools
 //! - `catalog`: COMMAND
 //! - `acl`: users; `rights` decides which user may call which command
+//! - `member`, `slots` and `sentinel`: the cluster's members, Raft groups and leader
+//! - `replicaof`, `sync` and `migrate`: replication and transfers with other Redis servers
+//! - `search`: queries of indexes
 //!
 //! A handler returns a reply, a [`NodeRequest`] for the node, or a [`JobStep`] for the Lua
 //! interpreter. `spec` defines these handler types, the handlers import `spec`, and `table` imports

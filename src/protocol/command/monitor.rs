@@ -12,7 +12,8 @@ use crate::command::table::find;
 /// Shown in place of a password.
 pub const REDACTED: &str = "(redacted)";
 
-/// The words of a request, quoted and separated by blanks.
+/// The words of a request, quoted and separated by blanks. A prefix `WITH mode`, which sets the
+/// consistency of the inner command, is shown too.
 ///
 /// Returns `None` for administrative commands, which Redis hides too: CONFIG SET may contain a
 /// secret.

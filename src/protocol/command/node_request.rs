@@ -3,6 +3,9 @@
 //! This crate has no access to the node. So a handler parses its command into a [`NodeRequest`],
 //! and the connection submits that to the node. The node's *answer* is a [`Reply`], which usually
 //! goes to the client as it is. Each variant says which answer the node must give.
+//!
+//! A *group* is a Raft group, which owns some of the hash slots. The *feature level* is the newest
+//! set of commands and formats that all members understand.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -100,7 +103,8 @@ pub enum RdbContent {
         /// True if the replica has Valkey's names in Lua.
         is_valkey: bool,
     },
-    /// [`RdbContent::All`] before the stream of SYNC, with the answers of a full copy.
+    /// [`RdbContent::All`] for a tool that follows the stream of writes after SYNC. The answers are
+    /// those of `FullCopy`.
     BeforeStream {
         /// True if the keys of the node's group suffice.
         is_shard: bool,
@@ -123,12 +127,14 @@ pub enum NodeRequest {
     Nodes,
     /// MEMBER LIST. The answer is an `Array` for each member: its id, its role, its address.
     Members,
-    /// MEMBER FOUNDERS. The answer is an `Array`: the cluster's name, then the ids.
+    /// MEMBER FOUNDERS. The answer is an `Array`: the cluster's name, then the ids of its first
+    /// members.
     Founders,
-    /// MEMBER CONFIRMMOVE. The answer is `OK`.
+    /// MEMBER CONFIRMMOVE: the cluster has new addresses, and may continue its archive and backups.
+    /// The answer is `OK`.
     ConfirmMove,
-    /// MEMBER JOIN, PROMOTE, REMOVE and MOVE. The answer is `OK`, for JOIN the members in their
-    /// byte form, or an error.
+    /// MEMBER JOIN, PROMOTE, DEMOTE, MAINTENANCE, REMOVE and MOVE. The answer is `OK`, for JOIN the
+    /// encoded members, or an error.
     ChangeMembers(MemberChange),
     /// ACL SETUSER and DELUSER: encoded [`Command`](nodesync_commands::Command)s for the log. The
     /// answer is `OK`, an error, or the `Integer` sum of their outcomes.
@@ -146,10 +152,12 @@ pub enum NodeRequest {
     Search(Arc<SearchCall>),
     /// SLOTS LIST. The answer is an `Array` with a `Map` for each group.
     Groups,
-    /// SLOTS MEMORY. The answer is an `Array` with the bytes of the first of these slots.
+    /// SLOTS MEMORY. The answer is an `Array` with the bytes of each slot. It may cover only the
+    /// start of the range.
     SlotMemory(SlotRange),
-    /// SLOTS MOVE and CANCEL: an encoded [`GroupStep`](nodesync_base::types::groups::GroupStep) for
-    /// the affected groups. The answer is `OK` or an error.
+    /// SLOTS MOVE, CANCEL, ACCEPT and REMOVE: an encoded
+    /// [`GroupStep`](nodesync_base::types::groups::GroupStep) for the affected groups. The answer
+    /// is `OK` or an error.
     MoveSlots(Bytes),
     /// ACL GENPASS. The answer is a random text.
     NewPassword {
@@ -180,7 +188,8 @@ pub enum NodeRequest {
     /// The answer is the given reply. Earlier messages reach the client before that reply. After
     /// the reply, no message follows for an unsubscribed topic.
     Listen(SubscriptionChange, Reply),
-    /// CHANGES. The answer is an `Array`: the index to continue from, and an `Array` of changes.
+    /// CHANGES, the feed of changed keys in log order. The answer is an `Array`: the index to
+    /// continue from, and an `Array` of changes.
     Changes {
         /// The database whose changes are wanted.
         database: Database,
@@ -220,7 +229,8 @@ pub enum NodeRequest {
     /// CLIENT TRACKING: the new tracking options, if any. The answer is `OK`, or an error if the
     /// client to redirect to does not exist.
     Track(Option<Tracking>),
-    /// Like `Track`, but the present options also stay in force for the requests in flight.
+    /// A pipelined CLIENT TRACKING: like `Track`, but the present options also stay in force for
+    /// the requests in flight.
     TrackAhead(Tracking),
     /// Ends the options that the oldest `TrackAhead` has replaced. The answer is `OK`.
     EndFormerTracking,

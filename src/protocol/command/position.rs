@@ -19,7 +19,8 @@ pub struct FeedPosition {
     pub index: Index,
     /// The number of changes after `index` that the client has too.
     pub changes: usize,
-    /// The offset in the next change at which its replaying commands continue.
+    /// A long change may be sent in parts, as commands that replay it. `at` is the offset in the
+    /// next change at which those commands continue.
     pub at: u64,
 }
 

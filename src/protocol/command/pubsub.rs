@@ -146,6 +146,10 @@ fn submit_change(listening: SubscriptionChange, replies: Vec<Reply>) -> HandlerR
 }
 
 /// `CHANGES SINCE index|$ [MATCH pattern] [COUNT count] [BLOCK milliseconds] [COMMANDS] [CLUSTER]`
+///
+/// Returns the changes after a Raft log index; `$` is the present one. COMMANDS returns commands
+/// that replay the changes, instead of values. CLUSTER reads the feeds of all Raft groups, from one
+/// position in each.
 pub fn changes(args: Args<'_>, conn: &mut ConnState) -> HandlerResult {
     /// The default COUNT. XREAD in Redis has no limit by default; this many changes take less than
     /// a millisecond.

@@ -30,8 +30,8 @@ pub fn parse_renames(lines: &[String]) -> Result<Renames, String> {
         if !new.is_empty() && is_taken {
             return Err(format!("the new name of {name} belongs to another command"));
         }
-        // Queries travel between groups as words, so their names must not change. Redis does not
-        // rename the commands of modules either.
+        // Search queries travel between Raft groups as unparsed words, so their names must not
+        // change. Redis does not rename the commands of modules (those with a dot) either.
         if !new.is_empty() && (name.contains('.') || name == "with") {
             return Err(format!("{name} can be disabled, but takes no other name"));
         }

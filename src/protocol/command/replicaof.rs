@@ -1,8 +1,20 @@
 //! Parses REPLICAOF, which makes the whole cluster replicate a Redis or Valkey, or stop doing so.
 //! The change goes through the Raft log.
 //!
-//! With FENCE the cluster only refuses writes, so that the named server can take over. `nodesync
-//! migrate` adds a REVISION to its commands, so that a delayed command changes nothing.
+//! The forms beyond Redis's serve a migration (`nodesync migrate`), and the way back from it:
+//!
+//! - `host port` replicates that server. With `COPY`, the cluster takes a new full copy even if it
+//!   could continue from its offset.
+//! - `host port FENCE` only makes the cluster refuse writes, so that the server can take over.
+//! - `host port KEEP` records that the server is to stay a replica of this cluster.
+//! - `NO ONE` makes the cluster take writes again. It is refused during a full copy, or after the
+//!   link has stopped for good, unless `FORCE` is given.
+//! - `REVISION n` is a fencing token: the command fails unless `n` is the cluster's present
+//!   revision, so a delayed command changes nothing. `NO ONE` and each command without REVISION
+//!   begin a new revision.
+//! - `RENEW` only begins a new revision, and returns it. `CHECK` only tests the revision.
+//!
+//! COPY, KEEP, RENEW and CHECK require a REVISION.
 
 use nodesync_commands::SourceChange;
 use nodesync_commands::table::{Args, Reply, not_allowed_yet, parse_u64, syntax_error};

@@ -15,7 +15,8 @@ pub fn is_restore(spec: &CommandSpec) -> bool {
     matches!(spec.name, "restore" | "restore-asking")
 }
 
-/// True if a request that begins with `words` calls RESTORE or RESTORE-ASKING, perhaps after WITH.
+/// True if a request that begins with `words` calls RESTORE or RESTORE-ASKING, perhaps after the
+/// consistency prefix `WITH mode`.
 pub fn calls_restore(words: Args<'_>) -> bool {
     without_mode(words).rest(0).next().and_then(find).is_some_and(is_restore)
 }

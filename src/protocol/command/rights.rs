@@ -8,6 +8,9 @@
 //! FLUSHALL need only the right to the command, as in Redis.
 //!
 //! A selector with `db=` must also allow each database that the command uses, as in Valkey.
+//!
+//! Three further checks depend on more than key positions: the patterns of SORT, the key prefixes
+//! of a search index that is changed, and the keys that a search query may find.
 
 use std::ops::Range;
 

@@ -1,5 +1,6 @@
-//! Parses EVAL, EVALSHA and the SCRIPT subcommands into a [`JobStep`], which the Lua interpreter
-//! runs later. SCRIPT KILL must not wait for the interpreter, so it becomes a [`NodeRequest`].
+//! Parses EVAL, EVALSHA and the SCRIPT subcommands into a [`JobStep`]: a command that the node's
+//! Lua interpreter runs later, on its own thread. SCRIPT KILL must not wait for the interpreter, so
+//! it becomes a [`NodeRequest`], which the node answers at once.
 
 use nodesync_commands::table::{Args, Reply, integer, misused};
 

@@ -1,4 +1,6 @@
-//! The handler of FT.SEARCH and the other commands that query indexes.
+//! The handler of FT.SEARCH and the other commands that query indexes. It also serves the queries
+//! that select time series by their labels, such as TS.MRANGE, and the drop of an index together
+//! with its documents, which must first find them.
 //!
 //! A query may run on every Raft group, far from the client's connection. So the handler packs the
 //! words, the user's key permissions and this node's defaults into a [`SearchCall`], and submits it

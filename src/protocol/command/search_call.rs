@@ -2,6 +2,7 @@
 //!
 //! The command travels as unparsed words, with the user's permissions. The meaning of the words
 //! depends on the definition of the index, so they are parsed later, off the client's thread.
+//! Queries of time series by their labels, such as TS.MRANGE, travel in the same way.
 
 use bytes::Bytes;
 use nodesync_base::codec::byte_form;
@@ -16,7 +17,7 @@ pub struct SearchQuery {
     pub words: Vec<Bytes>,
     /// The patterns of the keys that the query may find. `None` for all keys.
     pub readable: Option<Vec<Bytes>>,
-    /// False if the client has chosen eventual consistency.
+    /// False if the client has chosen eventual consistency, and so accepts stale results.
     pub is_strong: bool,
 }
 
@@ -33,8 +34,8 @@ pub struct SearchCall {
     pub user: AclUser,
     /// The user's name, which the log records with any deletions.
     pub author: Option<String>,
-    /// The prefixes of the keys that the command may delete. `None` for all keys, or if it only
-    /// reads.
+    /// For a command that drops an index with its documents: the prefixes of the keys that it may
+    /// delete. `None` for all keys, or if the command only reads.
     pub deletable: Option<Vec<Bytes>>,
     /// The encoded keys that later commands of the same transaction write. The index must cover
     /// none of them.

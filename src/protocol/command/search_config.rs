@@ -85,8 +85,8 @@ fn set(args: Args<'_>, config: &Parameters) -> HandlerResult {
 
 /// Inserts this node's default DIALECT and TIMEOUT into the words of the query `name`.
 ///
-/// Other groups parse these words too, and may have other settings. The defaults stand before the
-/// client's options, which override them.
+/// Nodes of other Raft groups parse these words too, and may have other settings. The defaults
+/// stand before the client's options, which override them.
 pub(super) fn add_defaults(name: &str, words: &mut Vec<Bytes>, config: &Parameters) {
     let is = |at: usize, word: &str| {
         words.get(at).is_some_and(|own| own.eq_ignore_ascii_case(word.as_bytes()))

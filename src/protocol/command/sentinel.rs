@@ -2,7 +2,7 @@
 //!
 //! This file also lists the commands that two kinds of restricted clients may call: clients on
 //! `--sentinel-port`, and unauthenticated clients under *open discovery*
-//! (`--sentinel-open-discovery yes`).
+//! (`--sentinel-open-discovery yes`), which lets them find the leader without a password.
 
 use nodesync_base::types::TopicKind;
 use nodesync_commands::table::{Args, Reply, unknown_command};
@@ -73,7 +73,7 @@ pub fn masters(args: Args<'_>, conn: &mut ConnState) -> HandlerResult {
     submit(NodeRequest::Sentinel(SentinelQuery::Masters))
 }
 
-/// Submits the query to the node, if the request names this group's master.
+/// Submits the query to the node, if the request has the master name of this node's Raft group.
 pub fn submit_by_name(args: Args<'_>, conn: &ConnState, query: SentinelQuery) -> HandlerResult {
     check_name(args, conn)?;
     submit(NodeRequest::Sentinel(query))

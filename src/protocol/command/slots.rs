@@ -16,7 +16,8 @@ pub fn list(_: Args<'_>, _: &mut ConnState) -> HandlerResult {
     submit(NodeRequest::Groups)
 }
 
-/// `SLOTS MEMORY slots`
+/// `SLOTS MEMORY slots`: the bytes that this node holds in each slot of a range. The reply may
+/// cover only the start of the range.
 pub fn memory(args: Args<'_>, _: &mut ConnState) -> HandlerResult {
     submit(NodeRequest::SlotMemory(range(args.at(2))?))
 }
@@ -30,7 +31,8 @@ fn range(word: &[u8]) -> Result<SlotRange, Reply> {
     String::from_utf8_lossy(word).parse().map_err(|why| Reply::error(format!("ERR {why}")))
 }
 
-/// `SLOTS MOVE slots group [RATE bytes]`: returns once each owner of the slots has logged the move.
+/// `SLOTS MOVE slots group [RATE bytes]`: begins to move a range of slots to a group. Returns once
+/// each owner of the slots has logged the move.
 pub fn order(args: Args<'_>, _: &mut ConnState) -> HandlerResult {
     let slots = range(args.at(2))?;
     let to = group(args.at(3))?;
@@ -48,12 +50,14 @@ pub fn cancel(_: Args<'_>, _: &mut ConnState) -> HandlerResult {
     submit(NodeRequest::MoveSlots(GroupStep::Cancel("cancelled".into()).command()))
 }
 
-/// `SLOTS ACCEPT`: all groups stop reporting the slots that a restore has left empty.
+/// `SLOTS ACCEPT`: all groups stop warning of the slots that the restore of a backup has left
+/// empty.
 pub fn accept(_: Args<'_>, conn: &mut ConnState) -> HandlerResult {
     submit_if_allowed(GroupStep::Accept, conn)
 }
 
-/// `SLOTS REMOVE group`: returns once the group's own log says that it has left.
+/// `SLOTS REMOVE group`: removes a group without slots from the cluster. Returns once the group's
+/// own log says that it has left.
 pub fn remove(args: Args<'_>, conn: &mut ConnState) -> HandlerResult {
     submit_if_allowed(GroupStep::Leave(group(args.at(2))?), conn)
 }

@@ -22,7 +22,8 @@ pub enum HandlerResponse {
 }
 
 impl HandlerResponse {
-    /// An immediate reply that needs no special shape.
+    /// An immediate reply without a special [`ReplyShape`], which would change its wording in the
+    /// line protocol.
     pub fn plain(reply: Reply) -> HandlerResponse {
         HandlerResponse::Now(reply, ReplyShape::Plain)
     }
@@ -44,7 +45,7 @@ pub enum Handler {
     Catalog(fn(Args<'_>, &'static [CommandSpec]) -> Result<Reply, Reply>),
     /// Runs at once, on the state of the connection and the table of commands (ACL).
     Access(fn(Args<'_>, &mut ConnState, &'static [CommandSpec]) -> HandlerResult),
-    /// WITH: its first argument is the mode, and the rest is a store command.
+    /// `WITH strong|eventual command …`: runs one store command in that consistency mode.
     With,
     /// MULTI, EXEC, DISCARD, WATCH or UNWATCH, which the connection handles itself.
     Transaction(TransactionStep),

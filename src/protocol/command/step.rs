@@ -3,6 +3,10 @@
 //! A connection collects such commands into a *job*: some scripts of a pipeline with the commands
 //! between them, or a whole transaction that has a script. A [`JobStep`] is one command of a job.
 //! Steps own their bytes, because a job may run on another thread or another node.
+//!
+//! A *group* is a Raft group. The *feature level* is the newest set of commands that all members
+//! understand. A follower *delegates* a script to the leader if other writes keep changing its
+//! keys.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -37,8 +41,8 @@ pub enum JobStep {
     Store(QueuedCommand),
     /// One encoded command of a pipeline, which may be an EXEC or a WATCH.
     ///
-    /// Its outcome comes from applying the log. In a bundle, the steps that are forwarded to
-    /// another group together, it runs on the staged state instead.
+    /// Its outcome comes from applying the log. In a *bundle* (steps that are forwarded to another
+    /// group together) it runs like a script's command instead, on the job's uncommitted writes.
     Logged(Vec<u8>),
     /// A script that has exceeded a limit, with its error. The script does not run again.
     Failed(Reply),
@@ -121,7 +125,7 @@ pub struct ScriptCall {
 /// leader.
 ///
 /// The mark stays with a call that returns to its connection, or becomes a transaction across
-/// groups.
+/// groups. A suspect runs in a child process, where a crash does no harm.
 #[derive(Clone, Debug, Default)]
 pub struct CrashSuspicion {
     is_cleared: Arc<AtomicBool>,

@@ -17,7 +17,8 @@ pub fn replconf(args: Args<'_>, conn: &mut ConnState) -> HandlerResult {
     reply_now(Reply::OK)
 }
 
-/// `SYNC`
+/// `SYNC`: sends only an RDB file after REPLCONF `rdb-only` or `rdb-filter-only functions`.
+/// Otherwise a tool gets the file and then the stream of writes, as with PSYNC.
 pub fn sync(_: Args<'_>, conn: &mut ConnState) -> HandlerResult {
     if !conn.replication.is_rdb_only && !conn.replication.wants_functions_only {
         // A server falls back to SYNC after a refused PSYNC. Refuse that too: the file for tools

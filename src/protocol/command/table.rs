@@ -1,9 +1,10 @@
 //! Builds the command table at compile time, and finds a command by its name.
 //!
-//! The crate `commands` has the rows of the commands on keys and on indexes. The other rows are in
-//! `table/`, one file per group. Rows may stand in any order, and a subcommand such as `client|id`
-//! in any file: `const` functions sort them, attach subcommands to their containers, and fill a
-//! hash table. Those functions use `while` loops, because `const` code has no iterators.
+//! A *row* describes one command: its name, arity, flags, keys and handler. The crate `commands`
+//! has the rows of the commands on keys and on indexes. The other rows are in `table/`, sorted by
+//! subject. Rows may stand in any order, and a subcommand such as `client|id` in any file: `const`
+//! functions sort them, attach subcommands to their containers (as `family`), and fill a hash
+//! table. Those functions use `while` loops, because `const` code has no iterators.
 
 mod acl;
 mod client;
@@ -236,6 +237,7 @@ const fn bucket_of(name: &[u8]) -> usize {
     (hash >> (u32::BITS - BUCKET_COUNT.ilog2())) as usize
 }
 
+// Sets of Redis's command flags that many rows in `table/` share.
 const OWN: &str = "noscript loading stale";
 const ADMIN: &str = "admin noscript loading stale";
 const NO_AUTH: &str = "noscript loading stale fast no_auth allow_busy";

@@ -1,5 +1,5 @@
-//! INFO commandstats, INFO errorstats, SLOWLOG and MONITOR need a record of each command. So each
-//! connection counts its own commands, and the node collects the counts in batches.
+//! INFO commandstats, INFO errorstats, SLOWLOG, MONITOR and HOTKEYS need a record of each command.
+//! So each connection counts its own commands, and the node collects the counts in batches.
 //!
 //! A *run* is a stretch of pipelined commands that are executed and answered together. Each command
 //! counts with the time of its whole run, because the client has waited that long. Successive calls
@@ -143,7 +143,8 @@ pub struct CallCounter {
     pub reply_lens: Vec<usize>,
 }
 
-/// The fields of [`CallCounter`] that a blocked client keeps while it is parked (see `parked.rs`).
+/// The fields of [`CallCounter`] that a blocked client keeps while it is *parked*: shrunk to save
+/// memory (see `parked.rs`).
 #[derive(Debug)]
 pub struct ParkedCalls {
     counts: Box<[CallCount]>,

@@ -9,7 +9,8 @@ use nodesync_base::types::{Level, Rejected, UnixTime};
 /// The connection refreshes the copy before it parses requests. Commands only read it.
 #[derive(Debug)]
 pub struct NodeState {
-    /// The time on the node's clock, from which the expiry of an eventual write counts.
+    /// The time on the node's clock. An eventual write, which takes effect here without waiting for
+    /// the log, counts its expiry from this time.
     pub clock: UnixTime,
     /// The cluster's feature level: the log takes only commands that all members understand.
     pub level: Level,
@@ -21,9 +22,10 @@ pub struct NodeState {
     pub growth_refusal: Option<Rejected>,
     /// True if the cluster has several Raft groups.
     pub has_groups: bool,
-    /// The hash slots of other groups. Set only for a slot-aware client or in eventual mode.
+    /// The hash slots of other groups. Set only for a Redis Cluster client, which gets MOVED for
+    /// them, or for a connection with eventual consistency.
     pub foreign_slots: Option<SlotSet>,
-    /// True if the node knows that REPLICAOF has made the cluster a replica, or has fenced it.
+    /// True if the node knows that REPLICAOF has made the cluster a replica, or read-only (FENCE).
     pub refuses_writes: bool,
     /// True if the node is a standby: a member that serves reads and does not vote.
     pub is_at_standby: bool,

@@ -22,9 +22,10 @@ const SLOW_ARG_BYTES_MAX: usize = 128;
 pub struct SlowCall {
     /// The words of the request; long ones are cut.
     pub args: Vec<Vec<u8>>,
-    /// The time from the launch of its run to the replies.
+    /// The time from the start of its batch of pipelined commands to their replies.
     pub took: Duration,
-    /// Matches the call with its measured execution time. `None` if the command is never timed.
+    /// A hash of the request, to find its execution time, which is measured elsewhere. `None` if
+    /// the command is never timed.
     pub fingerprint: Option<Fingerprint>,
     /// The role of the request in a transaction.
     pub in_multi: InMulti,

@@ -3,7 +3,8 @@
 //! rights, the database, the consistency mode and the subscriptions. Every command handler gets it.
 //!
 //! [`Profile`] is the part that other threads see, for CLIENT LIST. A *run* is a stretch of
-//! pipelined commands that are executed and answered together.
+//! pipelined commands that are executed and answered together. A *group* is a Raft group. The
+//! *feature level* is the newest set of commands that all members understand.
 
 use std::fmt;
 use std::ops::Range;
@@ -63,7 +64,8 @@ pub struct Profile {
     pub protocol: Protocol,
     /// The selected database.
     pub database: Database,
-    /// The mode that CONSISTENCY has set.
+    /// The mode that CONSISTENCY has set: strong (through the Raft leader), or eventual (on this
+    /// node's copy).
     pub consistency: Consistency,
     /// CLIENT NO-EVICT: the node does not close the connection to free memory.
     pub is_kept: bool,
@@ -214,7 +216,8 @@ pub struct ConnState {
     /// The epochs (sequence numbers) of the transactions in flight that may still change the
     /// selected database.
     pub selecting: Range<u64>,
-    /// True once a PUBLISH of this client has travelled inside a run.
+    /// True once a PUBLISH of this client has travelled inside a run. The messages of its scripts
+    /// must not overtake that one.
     pub has_carried_message: bool,
     /// True once the node may have sent a Pub/Sub message of this client outside the log.
     pub has_direct_message: bool,
@@ -311,7 +314,8 @@ impl ConnState {
         self.overlaps_runs() && !(self.node.has_groups && self.caching.tracking.is_some())
     }
 
-    /// True if even a WATCH without a name may share a run with logged commands.
+    /// True if even a WATCH without a `WatchId` may go through the log, in a run with other
+    /// commands.
     pub fn logs_any_watch(&self) -> bool {
         self.overlaps_runs() && !self.node.has_groups
     }

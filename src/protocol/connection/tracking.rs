@@ -107,8 +107,8 @@ pub struct RunKeys {
     pub written: Vec<Key>,
     /// A number that is higher for each later run of the connection.
     pub number: u64,
-    /// True if a read follows links to other keys. Its reply may then change without a write to its
-    /// own key.
+    /// True if a read also touches keys that its own key's value names, as TS.GET LATEST does. Its
+    /// reply may then change without a write to its own key.
     pub has_linked_read: bool,
 }
 

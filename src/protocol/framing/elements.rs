@@ -4,7 +4,10 @@
 //! The writer holds a shared snapshot of the collection, and encodes entries only while the output
 //! has space. So a reply of a million elements takes no memory of its own, and other clients may
 //! change the collection meanwhile. *Cold* pages, which are on disk, are loaded one window of
-//! entries at a time.
+//! entries at a time. A very long entry is itself written in *sections*.
+//!
+//! An entry has two strings: `first` is the element, member or field, and `second` the value or
+//! score. Replies go out in RESP, or as text in the line protocol (for telnet).
 
 use std::ops::Range;
 

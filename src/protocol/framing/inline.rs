@@ -1,6 +1,7 @@
 //! Parses Redis's inline commands: a RESP client may send a plain line in place of an array.
 //!
 //! Blanks separate words, and quotes keep them together, also within a word: `set k a"b c"`.
+//! [`split_words`] applies the same rules to configuration files and to lines typed into the tools.
 
 use nodesync_commands::table::Span;
 
@@ -50,6 +51,9 @@ impl InlineParser {
     }
 
     /// Prepares for the next line. Call it before the line at the front of `unread` is consumed.
+    ///
+    /// It restores the line's quotes, because SLOWLOG and MONITOR parse consumed requests again,
+    /// and could otherwise show a part of a password.
     #[inline]
     pub fn reset(&mut self, unread: &mut [u8]) {
         self.original.restore(unread);

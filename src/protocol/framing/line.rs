@@ -2,10 +2,10 @@
 //! file parses its requests and writes its replies.
 //!
 //! A request ends with LF, CRLF or the end of the client's bytes, and a reply with LF. Empty lines
-//! are ignored. Blanks separate words. If the last argument is a value (the row of the command says
-//! so), it is the rest of the line as it stands, also after WITH. So SET takes no options here. Any
-//! other argument that begins with a quote ends at the closing quote, and has the escapes of
-//! `redis-cli`. All commands of the table work:
+//! are ignored. Blanks separate words. If the last argument is a value (the command table says so),
+//! it is the rest of the line as it stands, also after the consistency prefix WITH. So SET takes no
+//! options here. Any other argument that begins with a quote ends at the closing quote, and has the
+//! escapes of `redis-cli`. All commands of the table work:
 //!
 //! | line | reply |
 //! |---|---|
@@ -42,8 +42,9 @@
 //! CRLF: the health checks of proxies and `redis-benchmark` send such lines. After any command that
 //! no health check sends, the reply to `QUIT` is `OK`.
 //!
-//! `FAIL` means that nothing was done, `UNKNOWN` that the command may have been done. The reply to
-//! an eventual SET names the node that stamped it.
+//! `FAIL` means that nothing was done, `UNKNOWN` that the command may have been done (the two cases
+//! of `Unserved`). An *eventual* SET does not wait for the leader, so its reply names the node that
+//! accepted it.
 //!
 //! A reply shows a line feed as `\n` and a carriage return as `\r`; it leaves a backslash as it is,
 //! so the original bytes are not always certain. An item of a list is quoted if it has blanks,
@@ -214,7 +215,7 @@ pub fn split(line: &mut [u8], spans: &mut Vec<Span>, tail_of: fn(&[u8]) -> LineT
     }
 }
 
-/// Appends `reply` as one line.
+/// Appends `reply` as one line. `shape` selects the wording of commands such as GET and DEL.
 pub fn write(out: &mut Vec<u8>, shape: ReplyShape, reply: &Reply) {
     match (shape, reply) {
         (_, Reply::Several(replies)) => {
@@ -288,7 +289,7 @@ fn put_push(out: &mut Vec<u8>, items: &[Reply]) {
 }
 
 /// Appends the reply to SET. `by` is the node that leads, or for an eventual write the node that
-/// stamped it.
+/// accepted it.
 pub fn write_stored(out: &mut Vec<u8>, key: &[u8], by: Option<NodeId>) {
     out.extend_from_slice(b"OK: ");
     put_escaped(out, key);

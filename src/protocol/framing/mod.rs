@@ -6,7 +6,7 @@
 //! |---|---|
 //! | `input`, `output` | the buffers of a connection |
 //! | `resp`, `inline` | RESP, and Redis's inline commands |
-//! | `line` | the line protocol |
+//! | `line` | the line protocol, for telnet and netcat |
 //! | `quotes` | quoted arguments of both kinds of lines |
 //! | `number`, `scalars` | the pieces of replies |
 //! | `elements`, `entry_sink`, `parts` | long replies, written as the client reads them |

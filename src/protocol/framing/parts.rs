@@ -9,7 +9,8 @@
 //! Three kinds of reply need more than encoding:
 //!
 //! - A *deferred* read is evaluated only when its turn in the output comes.
-//! - A *cold* reply has data on disk. A reader thread writes it, one *window* of bytes at a time.
+//! - A *cold* reply has data on disk. A reader thread writes it, one *window* of bytes at a time,
+//!   so that the client's thread never waits for the disk.
 //! - A *remote* reply is encoded by another node, and only relayed here.
 
 use std::borrow::Cow;
@@ -54,7 +55,8 @@ pub struct PartialReply {
     late_errors: Vec<Cow<'static, str>>,
 }
 
-/// What happens when a deferred read meets a damaged block.
+/// What happens when a deferred read meets a damaged block on disk, which the node may still
+/// repair.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum OnDamage {
     /// The read's reply is an error.

@@ -2,7 +2,7 @@
 //! `"a b\n"` has escapes, and `'a b'` has only `\'`.
 //!
 //! An escape sequence is longer than its byte, so an argument is unquoted in place, in the receive
-//! buffer.
+//! buffer. [`OriginalLine`] restores the line afterwards, for code that parses it again.
 
 /// True if a quoted argument may begin with this byte.
 pub fn is_quote(byte: u8) -> bool {

@@ -461,7 +461,8 @@ pub fn write(out: &mut Output, reply: &Reply, resp3: bool) {
     }
 }
 
-/// The error text of a [`Reply::Unserved`].
+/// The error text of a request without a result. It says whether the command was certainly not
+/// done, or may have been done.
 pub fn unserved_text(unserved: &Unserved) -> String {
     let code = Reply::code(unserved);
     // Clients compare these texts with Redis's, so add nothing to them.

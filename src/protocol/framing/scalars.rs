@@ -1,5 +1,5 @@
 //! Encodes the smallest parts of replies: the headers, doubles and strings of RESP, and the escaped
-//! and quoted strings of the line protocol.
+//! and quoted strings of the line protocol (plain text for telnet, one line per reply).
 
 use nodesync_base::values::Score;
 use nodesync_base::values::time_series::Float;

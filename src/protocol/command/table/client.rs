@@ -1,4 +1,7 @@
 //! The command table's rows for the subcommands of CLIENT.
+//!
+//! A row is `spec(name, arity, flags, keys, handler, group, summary)`, as COMMAND shows it.
+//! `table.rs` joins the rows of all files.
 
 use Handler::{Catalog, Connection};
 use nodesync_commands::table::spec;

@@ -1,5 +1,9 @@
 //! The command table's rows for commands about the cluster: Redis's CLUSTER, and NodeSync's own
-//! MEMBER (Raft membership), SLOTS (moving hash slots between groups), LEADER and NODES.
+//! MEMBER (Raft membership), SLOTS (moving hash slots between Raft groups), LEADER and NODES. A
+//! Redis Cluster client sees each Raft group as a shard, and its leader as the master.
+//!
+//! A row is `spec(name, arity, flags, keys, handler, group, summary)`, as COMMAND shows it.
+//! `table.rs` joins the rows of all files.
 
 use Handler::{Catalog, Connection};
 use nodesync_commands::table::{ShownKeys, spec};

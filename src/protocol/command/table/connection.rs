@@ -1,4 +1,8 @@
 //! The command table's rows for commands about the connection itself, such as AUTH, HELLO and PING.
+//!
+//! A row is `spec(name, arity, flags, keys, handler, group, summary)`, as COMMAND shows it.
+//! `table.rs` joins the rows of all files. With `rest_at(n)`, the line protocol takes the rest of
+//! the line as word `n`.
 
 use Handler::{Catalog, Connection};
 use nodesync_commands::table::spec;

@@ -1,4 +1,9 @@
 //! The command table's rows for Pub/Sub, and for CHANGES, the feed of changed keys.
+//!
+//! A row is `spec(name, arity, flags, keys, handler, group, summary)`, as COMMAND shows it.
+//! `table.rs` joins the rows of all files. `channels` and `shows` tell the ACL check which channels
+//! and keys a command reaches. With `rest_at(n)`, the line protocol takes the rest of the line as
+//! word `n`.
 
 use Handler::{Catalog, Connection};
 use nodesync_commands::table::{Begin, Channels, OptionValue, ShownKeys, key, keys_from, spec};

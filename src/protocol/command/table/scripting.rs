@@ -1,4 +1,8 @@
 //! The command table's rows for Lua scripts (EVAL, SCRIPT) and functions (FCALL, FUNCTION).
+//!
+//! A row is `spec(name, arity, flags, keys, handler, group, summary)`, as COMMAND shows it.
+//! `table.rs` joins the rows of all files. A `Script` handler parses a command for the Lua
+//! interpreter. A `Connection` handler does not wait for the interpreter.
 
 use Handler::{Catalog, Connection, Script};
 use nodesync_commands::table::{KeySpec, counted, spec};

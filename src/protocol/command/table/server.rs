@@ -1,5 +1,9 @@
 //! The command table's rows for commands about the node as a whole, such as INFO, SAVE and
-//! REPLICAOF.
+//! REPLICAOF. MIGRATE, WAIT and the prefix WITH are here too.
+//!
+//! A row is `spec(name, arity, flags, keys, handler, group, summary)`, as COMMAND shows it.
+//! `table.rs` joins the rows of all files. A command with `shows` reveals keys without naming them,
+//! so ACL requires the right to read them.
 
 use Handler::{Catalog, Connection, With};
 use nodesync_commands::table::{ShownKeys, spec};

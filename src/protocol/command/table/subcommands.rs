@@ -1,5 +1,8 @@
 //! The command table's rows for the subcommands of COMMAND, COMMANDLOG, CONFIG, HOTKEYS, LATENCY,
 //! MEMORY, MODULE and SLOWLOG.
+//!
+//! A row is `spec(name, arity, flags, keys, handler, group, summary)`, as COMMAND shows it.
+//! `table.rs` joins the rows of all files.
 
 use Handler::{Catalog, Connection};
 use nodesync_commands::table::{ShownKeys, spec};

@@ -1,5 +1,8 @@
 //! The command table's rows for MULTI, EXEC, DISCARD, WATCH and UNWATCH. The connection handles
-//! these commands itself, so a row only names its command.
+//! these commands itself, so a row has no handler function.
+//!
+//! A row is `spec(name, arity, flags, keys, handler, group, summary)`, as COMMAND shows it.
+//! `table.rs` joins the rows of all files.
 
 use nodesync_commands::table::{keys_from, spec};
 
