@@ -2,9 +2,11 @@
 //! `redis.call`, and must not block the node's other scripts meanwhile. This file runs such scripts
 //! for the coordinator of their transaction, and keeps the suspended ones.
 //!
-//! A run that may wait has its own interpreter, so it shares neither globals nor memory with other
-//! scripts. Dropping a suspended run is always safe: its [`Speculation`] keeps the known outcomes,
-//! and runs again from the start.
+//! A *run* is one execution of the transaction's commands and scripts, and a `Ticket` names the
+//! transaction. The first runs guess the outcomes that they lack, and are repeated once the groups
+//! have answered. Only a later run may wait. It has its own interpreter, so it shares neither
+//! globals nor memory with other scripts. Dropping a suspended run is always safe: its
+//! [`Speculation`] keeps the known outcomes, and runs again from the start.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -32,7 +34,7 @@ pub(super) struct Speculator {
 struct SuspendableRun {
     run: SpeculativeRun,
     engine: Engine,
-    /// The digest of the libraries when the run began.
+    /// The digest of the function libraries when the run began.
     libraries: u64,
 }
 

@@ -1,6 +1,9 @@
 //! A very long request would block all other clients while the node executes it. So it is sent in
 //! chunks, and other clients get their turn between two chunks. Each chunk waits for the result of
 //! the previous chunk. This file keeps the unsent chunks, and collects the results.
+//!
+//! It serves slow runs of pipelined writes (`write_chunks.rs`), and long lists of *eventual*
+//! writes, which get their versions and their reply before they are in the log.
 
 use std::collections::VecDeque;
 use std::mem;
@@ -53,15 +56,16 @@ impl<Chunk, Item> Chunked<Chunk, Item> {
         self.results.len()
     }
 
-    /// The reason for the client if a chunk was not served. Earlier chunks are done and stay done,
-    /// so the reply must not say "certainly not done".
+    /// The reason for the client if a chunk was refused, or its result is unknown. Earlier chunks
+    /// are done and stay done, so the reply must not say "certainly not done".
     pub fn broken_off(&self, unserved: Unserved) -> Unserved {
         if self.results.is_empty() { unserved } else { Unknown::Partly.into() }
     }
 }
 
 impl StampChunks {
-    /// Cuts eventual writes into chunks, so that a million keys do not block the core's lock.
+    /// Cuts eventual writes into chunks, so that a million keys do not hold the replica's lock for
+    /// long.
     pub fn of_writes(writes: Vec<Write>, writes_max: usize) -> StampChunks {
         if writes.len() <= writes_max {
             return Chunked::new([writes]);

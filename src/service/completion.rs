@@ -1,6 +1,7 @@
 //! The answer to a request arises later, and on another thread than its client's. This file defines
 //! the answers, and their way back: each request carries a [`ReplyTo`], which names an [`Inbox`]
-//! and a [`Ticket`] in it.
+//! and a [`Ticket`] in it. It also turns an applied log entry into the answer for this node's
+//! client (`consequence`).
 //!
 //! A request waits in up to three tables. Each holds what only its owner knows:
 //!
@@ -45,7 +46,8 @@ use nodesync_store::{Applied, StateDigest};
 pub enum Answer {
     /// The log has applied the batch as this entry. There is one outcome for each command.
     Outcomes(Vec<Outcome>, Index),
-    /// This node's overlay has the eventual writes, with their stamps.
+    /// The eventual writes have their stamps (versions), and are in this node's overlay: its table
+    /// of acknowledged writes that the log lacks so far.
     Stamped {
         /// For each write, in order: whether it has deleted a key that existed.
         existed: Vec<bool>,
@@ -54,13 +56,13 @@ pub enum Answer {
     },
     /// The store may be read now.
     MayRead,
-    /// The result of a job of scripts that went to another group.
+    /// The result of a job (a client's steps with scripts) that went to another Raft group.
     Job(Box<JobEnd>),
     /// The reply to a [`ListenRequest`](super::ListenRequest), or to a search command.
     Reply(Box<Reply>),
-    /// The encoded definition of an index, then each group's partial result of a query.
+    /// The encoded definition of a search index, then each group's partial result of a query.
     Shares(Vec<Bytes>),
-    /// The request ends without a result.
+    /// The request ends without a result: it was refused, or may or may not be done.
     Unserved(Unserved),
 }
 
@@ -226,9 +228,9 @@ impl Answers {
 pub enum AppliedEffect {
     /// The answer to a request of this process.
     Answer(RequestId, Answer),
-    /// The digest of a checkpoint, which may take a while to compute. The replica gets it as
-    /// [`CheckpointApplied`](nodesync_raft::replica::Input::CheckpointApplied), and does not wait
-    /// for it.
+    /// The digest of the state at a checkpoint entry, which may take a while to compute. The
+    /// replica gets it as [`CheckpointApplied`](nodesync_raft::replica::Input::CheckpointApplied),
+    /// and does not wait for it.
     Digest(Index, StateDigest),
 }
 

@@ -6,7 +6,9 @@
 //! node has returned. No position lies between the changes of one entry, so they always come
 //! together. Only a client that asks for [`commands`] gets a long entry in parts.
 //!
-//! Redis replicas read the same changes. They can also read older ones, from the [`backlog`].
+//! Redis replicas read the same changes. They can also read older ones from the [`backlog`], which
+//! keeps changes in *short form*: without the value, if a *delta* (such as the bytes that SETRANGE
+//! wrote) can stand for it. Replicas also get the changes of function libraries.
 
 mod backlog;
 mod changes_command;
@@ -44,8 +46,8 @@ pub struct Feed {
     backlog: Backlog,
     /// The latest entry that would take notably less memory in the backlog.
     latest_shrinkable: Index,
-    /// The slots that have moved to another group during these changes, each with the index of its
-    /// entry.
+    /// The hash slots that have moved to another Raft group during these changes, each with the
+    /// index of its entry.
     departures: VecDeque<(Index, Handover)>,
     /// The earliest position from which no change is missing.
     oldest: Index,

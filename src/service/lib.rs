@@ -1,7 +1,10 @@
 //! Many clients share one replica. This crate takes each client's requests to the replica, joins
 //! them into few proposals, and brings each answer back to the client that waits for it.
 //!
-//! Begin with [`Connection`], which serves one client, and [`Shell`], which serves one node.
+//! Begin with [`Connection`], which serves one client, and [`Shell`], which serves one node. A
+//! *run* is a batch of a client's consecutive commands. A *group* is a Raft group: a cluster may
+//! have several, each with some of the hash slots. `Outside` is the shell's way to the disk, the
+//! network and the apply thread.
 //!
 //! The crate is pure: no thread, no lock, no socket, no clock. A node runs it behind one lock and
 //! with real queues (`node/state/core.rs`, `node/frontend`). The simulator runs it under virtual

@@ -4,6 +4,10 @@
 //!
 //! Only the two methods for pushes have a default. So a new method makes the server, the simulator
 //! and the tests each say what they do. `sim/node/left_out.rs` lists the simulator's omissions.
+//!
+//! A *run* is a batch of a client's pipelined commands, and a *job* a batch with scripts. An
+//! *eventual* write is acknowledged before it is in the log, and is *undrained* until the log has
+//! it.
 
 use std::fmt;
 use std::sync::Arc;
@@ -124,10 +128,10 @@ pub trait NodeState {
     /// The present state of the node's Raft replica.
     fn status(&self) -> Status;
 
-    /// The cluster's feature level.
+    /// The cluster's feature level: the newest format that all members understand.
     fn level(&self) -> Level;
 
-    /// True if the node takes no eventual writes, so that they must go through the log.
+    /// True if the node is a standby. It takes no eventual writes, so they must go through the log.
     fn is_standby(&self) -> bool;
 
     /// True while a new cluster waits for its first feature level.
@@ -338,7 +342,7 @@ pub trait Prefetching {
     fn is_in_crowd(&self) -> bool;
 }
 
-/// True in a cluster of several groups.
+/// True in a cluster of several Raft groups. Only such a cluster has a layout of slots.
 #[inline]
 pub(crate) fn has_groups(view: &impl NodeView) -> bool {
     view.store().layout_revision() > 0

@@ -18,6 +18,11 @@
 //! - **At Redis**, which has no revisions, the run closes the connections of earlier runs. A run
 //!   that has reconnected checks its revision before it changes anything. The check proves that the
 //!   new connection existed before any later run began, so a later run will close it.
+//!
+//! After a switch, Redis may stay a replica of the cluster, the *kept* replica, for switching back.
+//! The tool's REPLICAOF has private options: RENEW only begins a new revision, CHECK only tests the
+//! revision, KEEP records the kept replica, FENCE makes the cluster refuse writes, and COPY makes
+//! it take a full copy even if it could resume.
 
 use nodesync_base::types::Index;
 use nodesync_commands::SourceChange;

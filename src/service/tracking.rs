@@ -61,10 +61,10 @@ pub struct TrackedKeys<L> {
 pub type InvalidatedKeys = Option<Vec<Key>>;
 
 /// The keys to invalidate after an entry with these changes. `hidden` are the keys of eventual
-/// writes that the entry has overruled.
+/// writes (acknowledged before they are in the log) that the entry has overruled.
 pub fn stale_after(changes: &[Change], hidden: &[Key]) -> InvalidatedKeys {
-    // When a slot moves away, this node hears of no later change of its keys. So invalidate
-    // everything.
+    // When a hash slot moves to another Raft group, this node hears of no later change of its keys.
+    // So invalidate everything.
     let ends_all = |change: &Change| change.event.clears() || change.event == Event::SlotsOut;
     let of_keys = changes.iter().filter(|change| !change.event.hands_over());
     let keys = of_keys.map(|change| &change.key).chain(hidden).cloned();

@@ -59,7 +59,8 @@ pub struct SyncWait {
     pub wait: ReplicaWait,
     /// True if this node must have synced the writes too.
     pub is_local: bool,
-    /// The highest version of the client's eventual writes. `None` once the log has them all.
+    /// The highest version of the client's eventual writes. `None` once they are all *drained*: the
+    /// log has them.
     pub undrained: Option<Version>,
 }
 

@@ -11,7 +11,8 @@
 //!   Each chunk of keys is atomic, and other commands may run between two chunks.
 //!
 //! No other command is cut, and no transaction. A command or transaction that is certain to block
-//! the cluster for seconds is refused ([`COMMAND_WORK_MAX`]).
+//! the cluster for seconds is refused ([`COMMAND_WORK_MAX`]). That holds for requests from other
+//! Raft groups too, which are not cut (`Withheld`).
 
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -173,8 +174,8 @@ impl WriteChunks {
     /// Cuts a batch by its work. A batch of little work stays one chunk. So does a batch that
     /// cannot be decoded, which the apply thread reports.
     ///
-    /// With `has_undrained` this node shows eventual writes that the log lacks. SWAPDB is refused
-    /// then, because it would leave those writes behind.
+    /// With `has_undrained` this node shows eventual writes, which it has acknowledged although the
+    /// log lacks them. SWAPDB is refused then, because it would leave those writes behind.
     pub fn by_work(
         commands: &Bytes,
         sizes: impl Sizes,
@@ -301,8 +302,9 @@ impl WriteChunks {
         &self.sent
     }
 
-    /// Ends a run of which a chunk was not served. Earlier commands keep their outcomes. `None` if
-    /// no command has an outcome yet, or if the run is one DEL.
+    /// Ends a run of which a chunk was not served: it was refused, or its result is unknown.
+    /// Earlier commands keep their outcomes. `None` if no command has an outcome yet, or if the run
+    /// is one DEL.
     pub fn fail_rest(&mut self, mut unserved: Unserved) -> Option<Vec<Outcome>> {
         if self.is_del || self.commands_done() == 0 {
             return None;

@@ -1,6 +1,9 @@
 //! The coordinator of a transaction across Raft groups needs the outcomes of its commands before
 //! anything is committed. A member of each group therefore executes that group's commands, its
 //! *branch*, on a *stage*: a private copy of their keys. The member's store stays unchanged.
+//!
+//! The stage also records its *read set*, the state in which it has found each key. The transaction
+//! commits only if those states still hold.
 
 use std::sync::Arc;
 
@@ -65,7 +68,8 @@ impl BranchStage {
         if self.transaction.bytes() > OptimisticTransaction::BYTES_MAX {
             return Err(StageError::Failed(Failure::TransactionTooLarge));
         }
-        // This member lags, or recovery has dropped the value.
+        // PutStaged names a long value that was sent ahead in parts. If the value is missing, this
+        // member lags, or recovery has dropped the value.
         if matches!(command, Command::PutStaged(_)) && outcome != Outcome::Done {
             return Err(StageError::Changed);
         }

@@ -5,7 +5,8 @@
 //! yet to propose, and the values by which it acts meanwhile.
 //!
 //! In a cluster of several Raft groups, the *metadata group* keeps the settings, and the other
-//! groups have copies that may lag.
+//! groups have copies that may lag. The form of a declaration depends on the *feature level*, the
+//! newest format that all members of a group understand.
 
 use std::sync::Arc;
 
@@ -24,7 +25,8 @@ use nodesync_store::Store;
 pub struct Declarer {
     /// The node.
     pub id: NodeId,
-    /// The incarnation of the node's data directory.
+    /// The incarnation of the node's data directory. A replacement has the same id, but not this
+    /// number.
     pub directory: u64,
     /// The node's `maxmemory-policy`.
     pub policy: Option<PolicyChange>,
@@ -47,7 +49,7 @@ pub struct ClusterView {
     pub group: Group,
     /// The feature level of that group.
     pub level: Level,
-    /// The level of the metadata group, once the node has heard of it.
+    /// The feature level of the metadata group, once the node has heard of it.
     pub metadata_level: Option<Level>,
     /// The digest of the metadata group's metadata, as last heard. `None` within that group.
     pub metadata_digest: Option<u64>,
@@ -81,6 +83,7 @@ impl ClusterView {
 
     /// The members of all groups.
     fn members(&self) -> Vec<ClusterMember> {
+        // The layout lists the cluster's groups. A cluster that never had a second one has none.
         let layout = self.store.layout();
         let others = layout.iter().flat_map(|layout| {
             layout.remaining().filter(|id| *id != layout.own).map(|id| &layout.groups[&id])

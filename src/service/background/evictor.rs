@@ -6,6 +6,9 @@
 //! The evictor keeps the data some way below the limit of the fullest live member, so that writers
 //! need not wait (`replica/admission/eviction.rs`).
 //!
+//! The evictor has a second job: if the cluster has no eviction policy yet, it proposes the node's
+//! `--maxmemory-policy`.
+//!
 //! **Victims.** Like Redis, the evictor takes the worst keys of a sample. Each sample is the next
 //! few hash slots, in all databases that evict. Databases with the same order (LRU, LFU and so on)
 //! are ranked together, and each order gives up the same share of its keys.
@@ -94,7 +97,8 @@ impl Evictor {
         Evictor { configured, rng, cursor: 0, applied: 0, has_proposed: false }
     }
 
-    /// The next step. `pressure` is `None` if this node does not lead.
+    /// The next step. `level` is the feature level, the newest format that all members understand.
+    /// `pressure` has the limit of the data, and is `None` if this node does not lead.
     pub fn next(
         &mut self,
         level: Level,
@@ -120,7 +124,7 @@ impl Evictor {
 
     /// The proposal of the node's flag, if the cluster has no policies yet.
     fn initial_policy(&mut self, level: Level, store: &Store) -> Option<BackgroundStep> {
-        // The other groups copy the policies of the metadata group.
+        // Of several Raft groups, only the metadata group sets policies. The others copy them.
         let is_too_late = |_: &mut PolicyChange| {
             !store.policies().get().is_default()
                 || store.layout().is_some_and(|layout| !layout.keeps_metadata())

@@ -7,6 +7,8 @@
 //!
 //! One proposal is under way at a time, and its number of keys is bounded. A million keys that
 //! expire together are invisible at once, and their records disappear within seconds.
+//!
+//! A follower's sweeper proposes nothing. It only refreshes its store's lower bounds on expiries.
 
 use std::time::Duration;
 
@@ -33,8 +35,8 @@ const KEYS_MAX: usize = 1_000;
 /// in its log.
 const BYTES_MAX: usize = 256 << 10;
 
-/// The most bytes of cold hashes that a proposal makes each replica load, not counting the last
-/// hash.
+/// The most bytes of cold hashes (those on disk) that a proposal makes each replica load to remove
+/// their expired fields, not counting the last hash.
 const LOADED_BYTES_MAX: u64 = 1 << 20;
 
 /// The most records that one search visits, which takes some 0.2 ms.
@@ -139,8 +141,8 @@ impl Sweeper {
             // store's lower bound.
             return BackgroundStep::Sleep(INTERVAL);
         }
-        // With REPLICAOF, only the source removes keys. But the log's time must advance, so that
-        // readers do not see expired keys.
+        // With REPLICAOF, only the source (the Redis that the cluster follows) removes keys. But
+        // the log's time must advance, so that readers do not see expired keys.
         if store.following.refuses_writes() {
             keys = Vec::new();
             self.was_small = true;

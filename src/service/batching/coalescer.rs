@@ -1,8 +1,10 @@
 //! A log entry or a read round costs about as much for one command as for many. So the coalescer
 //! joins the requests of many clients into one request to the replica: all short writes become one
-//! batch, all reads one ReadIndex, and the eventual writes of an event loop one stamping (which
-//! gives them their versions). A request that would get too long is followed by another. All are
-//! submitted in one step, and each answer is split among its clients.
+//! batch, and all reads one ReadIndex. The *eventual* writes of an event loop, which are
+//! acknowledged before they are in the log, become one *stamping*, which gives them their versions.
+//! A request that would get too long is followed by another. All are submitted in one step, and
+//! each answer is split among its clients. The coalescer also times the requests out, and finds
+//! their answers by their *tickets* (serial numbers).
 //!
 //! The event loops of a node share one coalescer, so more loops do not make the batches smaller.
 //! Any loop submits the requests that are due, including those of other loops.
@@ -115,10 +117,11 @@ enum RequestBody {
         bytes: usize,
     },
     Read,
-    /// The read of one client. The replica itself lets these reads share an entry with the time.
+    /// The read of one client that needs a new entry with the time, because it has met an expired
+    /// key. The replica itself lets these reads share that entry.
     ReadAfterTick,
-    /// The request of one client. The router joins forwarded requests after it has split them by
-    /// group.
+    /// The request of one client for other Raft groups. The router joins forwarded requests after
+    /// it has split them by group.
     Forwarded(ForwardedRequest),
 }
 

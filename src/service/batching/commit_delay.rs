@@ -8,7 +8,8 @@
 //! `commit_siblings` and `commit_delay`: a few clients never wait, and no client waits long.
 //!
 //! A request waits before it is submitted to Raft. So it takes effect later, and nothing else
-//! changes.
+//! changes. The coalescer uses this delay, and so does the queue of transactions across Raft
+//! groups.
 
 use std::time::Duration;
 

@@ -62,14 +62,15 @@ const RETRY_AFTER: Duration = Duration::from_millis(50);
 /// detects a key of another type, or a group that is down.
 const FIRST_POP_AFTER: Duration = Duration::from_millis(50);
 
-/// A stream consumer pauses after this many claims that have found nothing.
+/// A stream consumer (XREADGROUP … CLAIM) pauses after this many claims that have found nothing.
 const MISSED_CLAIMS_MAX: u8 = 4;
 
-/// The ticket of the batch for this group's log. Forwarded requests have higher ones.
+/// The ticket (the number by which an answer finds its request) of the batch for this group's log.
+/// Forwarded requests have higher ones.
 const BATCH: Ticket = 0;
 
 /// A node tracks the turns for this long after its last client was unblocked. That client may be
-/// working on a job, and must not be first again when it comes back.
+/// processing its element, and must not be first again when it comes back.
 const TURNS_KEPT: Duration = Duration::from_secs(600);
 
 /// The id of a blocked client. A client with a lower id has waited longer.
@@ -79,7 +80,7 @@ pub type BlockedId = u64;
 /// The readers of a stream come first, because even a missing key may have an error for them.
 type Position = (bool, BlockedId);
 
-/// The result of a pop: its outcome, or the reason why it has none.
+/// The result of a pop: its outcome, or `Unserved` if it was refused or its result is unknown.
 pub type Popped = Result<Outcome, Unserved>;
 
 /// The state of a client's pop.
@@ -288,8 +289,8 @@ impl<L> WaitingPops<L> {
         }
     }
 
-    /// For each node of another group that waits in a queue of this key: the number of this group's
-    /// blocked clients that come before that node.
+    /// For each *caller*, a node of another group that waits in a queue of this key: the number of
+    /// this group's blocked clients that come before that node. `queue` is from `Awaited::queue`.
     pub fn rivals_of_callers(&self, key: &Key, queue: u32) -> Vec<u64> {
         let mut clients = self.queues.clients_of(key);
         let own_waits = clients.any(|((_, id), awaited)| {

@@ -13,6 +13,9 @@
 //! - A seat that was passed over no longer counts as waiting: its client may have left.
 //!
 //! Turns only delay pops. The log still decides who gets an element, so a wrong turn loses nothing.
+//!
+//! A *queue* is a number for the clients that compete for the same elements of a key. A *caller* is
+//! a node of another Raft group, whose pops are forwarded into this group's log.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::mem;

@@ -5,6 +5,9 @@
 //! is their [turn](crate::blocking::turns), this node *yields*, and leaves elements to them for a
 //! short time. A node has one set of queues for its own clients ([`pops`](crate::blocking::pops)),
 //! and one for the nodes of other Raft groups that watch its keys.
+//!
+//! An `Awaited` says which elements would end a client's wait: any of a list or a sorted set
+//! (`Elements`), a stream's entries after an id (`Behind`), or entries for a consumer group.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

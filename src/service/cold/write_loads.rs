@@ -5,6 +5,8 @@
 //! whose value is damaged. Before the proposal only one client waits, and that client can get an
 //! error. So reader threads load the values first. A command whose value stays damaged is
 //! *withheld*: a placeholder that does nothing takes its place in the proposal.
+//!
+//! Reads and scripts use `RepairWait` too, the wait for a peer's copy of a damaged value.
 
 use std::ops::Range;
 use std::task::Waker;
@@ -22,7 +24,8 @@ use crate::forwarding::forwarded::with_bytes;
 /// The most reader threads that share the loads of one request.
 const JOBS_MAX: usize = 8;
 
-/// The longest wait of a write for working memory.
+/// The longest wait of a write for working memory, the node's bounded pool for requests and
+/// replies.
 const MEMORY_WAIT_MAX: Duration = Duration::from_secs(4);
 
 /// Lets a request that has met a damaged block wait for a peer's copy.

@@ -8,7 +8,9 @@
 //! node therefore closes their connections, as Redis Sentinel does at a demoted master.
 //!
 //! A connection does not show how its client has found the node, and the client may have asked
-//! another node. So the nodes tell each other which hosts use Sentinel ([`SentinelHosts`]).
+//! another node. So the nodes tell each other which hosts use Sentinel ([`SentinelHosts`]). They
+//! also tell each other the ports on which they are Sentinels (`SentinelPorts`). Each such message
+//! is a *note*.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;

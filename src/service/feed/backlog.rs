@@ -1,7 +1,9 @@
-//! Older changes that CHANGES can no longer return, but that Redis replicas can still get.
+//! Older changes of keys that the command CHANGES can no longer return from the change feed, but
+//! that Redis replicas can still get. A *position* is the index of a log entry.
 //!
 //! CHANGES returns the whole value of each change, so a few SETBITs on a long string fill the feed.
-//! A replica needs only their deltas, and the backlog keeps the changes in that short form.
+//! A replica needs only their deltas (the changed bytes), and the backlog keeps the changes in that
+//! short form.
 
 use std::collections::VecDeque;
 

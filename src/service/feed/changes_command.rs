@@ -30,7 +30,7 @@ pub struct ChangesCursor {
     pub in_commands: bool,
     /// The time at which the client gets an empty reply if nothing has changed.
     pub deadline: Now,
-    /// With `CLUSTER`: the group whose changes these are.
+    /// With `CHANGES … CLUSTER`, which follows all Raft groups: the group whose changes these are.
     pub group: Option<GroupId>,
 }
 
@@ -143,8 +143,8 @@ fn head(change: &Change, group: Option<GroupId>) -> [Reply; 3] {
             let slots = group.and_then(|_| change.flushed_slots());
             slots.map_or(Reply::Null, |slots| Reply::text(slots.to_string()))
         }
-        // The handover goes in place of the key: both forms of CHANGES have a key, but only one has
-        // a value.
+        // The handover (the slots that leave this group or come to it) goes in place of the key:
+        // both forms of CHANGES have a key, but only one has a value.
         false if change.event.hands_over() => {
             change.text().cloned().map_or(Reply::Null, Reply::Bulk)
         }

@@ -1,5 +1,5 @@
-//! Rewrites a change as Redis commands that replay it, for `CHANGES … COMMANDS` and for Redis
-//! replicas.
+//! Rewrites a change of a key, from the node's change feed, as Redis commands that replay it. They
+//! go to the clients of `CHANGES … COMMANDS`, and to Redis replicas.
 //!
 //! The commands state the effect, not the request: the members that SPOP has drawn, the sum of
 //! HINCRBY. A value that was replaced as a whole is rebuilt, and gets its expiry last, so that it

@@ -1,9 +1,10 @@
-//! Writes the change feed as Redis's replication stream, so that a Redis can be a replica of the
-//! cluster. Each log entry becomes one MULTI … EXEC.
+//! Writes the change feed (the latest changes of keys, read in *pages* of whole log entries) as
+//! Redis's replication stream, so that a Redis can be a replica of the cluster. Each log entry
+//! becomes one MULTI … EXEC.
 //!
 //! The bytes of an entry depend only on its changes, so a node keeps no buffer of sent bytes. For a
-//! replica that resumes, it writes the stream again from a [`Checkpoint`], and skips the bytes that
-//! the replica has.
+//! replica that resumes, it writes the stream again from a [`Checkpoint`] (a log index with its
+//! offset in the stream), and skips the bytes that the replica has.
 //!
 //! A replica does not report failures: it drops a whole transaction that has an unknown command,
 //! and continues. So the stream ends before any command that the replica may not know.
@@ -164,9 +165,9 @@ impl ReplicaStream {
         Ok(None)
     }
 
-    /// Appends one command of a delta, and returns the cursor of the next one. Must not read the
-    /// value of the change: the feed may have dropped the value by the time the stream is written
-    /// again.
+    /// Appends one command of a delta, which derives a change from the former values, and returns
+    /// the cursor of the next command. Must not read the value of the change: the feed may have
+    /// dropped the value by the time the stream is written again.
     fn write_delta(
         &mut self,
         change: &Change,

@@ -1,5 +1,7 @@
 //! Tracks the Redis replicas that a node serves, so that a replica can resume its stream with PSYNC
-//! after a lost connection. Also delays full copies that keep failing.
+//! after a lost connection. The node keeps no sent bytes: it regenerates them from its latest
+//! changes, starting at a *checkpoint*. This file also measures each replica's lag, and delays full
+//! copies that keep failing.
 //!
 //! Each connection has a *history* with a replication id of its own, even a connection that
 //! resumes. Two connections place their PINGs differently, so their offsets agree only up to the

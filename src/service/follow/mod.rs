@@ -81,14 +81,15 @@ pub enum FollowerAction {
     End,
 }
 
-/// The state of the Raft leader's link to the source. A node drops it when it no longer leads.
+/// The state of the Raft leader's link to the source; this is no Raft follower. A node drops it
+/// when it no longer leads.
 pub struct Follower {
-    /// The number of the link, once this leader has claimed it.
+    /// The number of the link, once this leader has claimed it. Each batch names its link.
     link: Option<Index>,
     stage: LinkState,
-    /// The progress of the store after all `proposals`.
+    /// The part of the source's data that the store holds after all `proposals`.
     progress: Progress,
-    /// The `is_behind` of the latest batch.
+    /// True if the leader had received more than its latest batch holds.
     is_behind: bool,
     draft: DraftBatch,
     /// Encoded proposals. Each waits for the answer to the one before it.
@@ -193,8 +194,8 @@ impl Follower {
             Some(Outcome::Done) => _ = self.proposals.pop_front(),
             // Keep the connection: a new one might need another full copy.
             Some(Outcome::Failed(failure)) => {
-                // A void batch needs a damaged value. Retry slowly, because each attempt stops the
-                // group for a ballot.
+                // A batch is void if it needs a value that is damaged at all members. Retry slowly,
+                // because each attempt stops the log until the members have agreed to skip it.
                 let is_void = failure == Failure::Unserved(Rejected::Unreadable.into());
                 self.retry_pause = Some(if is_void { RECONNECT_PAUSE } else { RETRY_PAUSE });
                 let lack_of_memory = self.lack_of_memory();

@@ -2,6 +2,9 @@
 //! send any command to any node. A request that the node's own group cannot serve is *forwarded*.
 //! This file defines those requests, and decodes each command once to find the groups that it must
 //! reach. The connection and the shell make the requests, and the crate `groups` carries them out.
+//!
+//! An *eventual* command needs no majority: a read sees the node's own state, and a write is
+//! acknowledged before it is in the log. A *strong* command is linearizable.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -21,8 +24,8 @@ use crate::completion::ReplyTo;
 use crate::forwarding::rendering::Rendering;
 
 /// A client's request that its own group may be unable to serve. It always gets an
-/// [`Answer`](crate::Answer), so it cannot be cancelled. Each variant names its kind of answer
-/// after the arrow.
+/// [`Answer`](crate::Answer), so `Shell::cancel` leaves it alone. Each variant names its kind of
+/// answer after the arrow.
 #[derive(Debug)]
 pub enum ForwardedRequest {
     /// Consecutive commands, of which at least one writes → `Outcomes`.
@@ -42,7 +45,7 @@ pub enum ForwardedRequest {
     /// A `Write` or a `Rest` with eventual commands at these positions → `Outcomes` of its first
     /// commands. The later commands are not done.
     Piggybacked(Box<ForwardedRequest>, Vec<usize>),
-    /// A job with scripts → `Job`.
+    /// A job, a client's steps with scripts → `Job`.
     Job(Box<Job>),
     /// A listener's request → `Reply`.
     Listen(Box<ListenRequest>),
@@ -174,7 +177,7 @@ pub enum RouteTarget {
     /// The owners of these slots, one after the other. The `Outcome` is the result for no slots,
     /// such as 0 for DBSIZE.
     Slots(SlotSet, Outcome),
-    /// The group that keeps the users, the eviction policies and the catalog.
+    /// The group that keeps the users, the eviction policies and the catalog of search indexes.
     MetadataGroup,
     /// The group that is to leave the cluster.
     Leaver(GroupId),
@@ -230,8 +233,8 @@ impl RoutedCommand {
         }
     }
 
-    /// Decodes a batch that must be forwarded. `None` if the group with this layout serves all its
-    /// commands; that case allocates nothing.
+    /// Decodes a batch that must be forwarded. `None` if this group serves all its commands, by its
+    /// `layout` (the map from slots to groups); that case allocates nothing.
     pub fn unless_served(layout: &Layout, batch: &Bytes) -> Option<Vec<RoutedCommand>> {
         let mut rest = with_bytes(batch).enumerate();
         // Even the owner of all slots may have only a copy of the catalog of indexes.

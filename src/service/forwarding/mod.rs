@@ -1,4 +1,4 @@
-//! Prepares requests for keys that another group owns. The crate `groups` carries them out.
+//! Prepares requests for keys that another Raft group owns. The crate `groups` carries them out.
 //!
 //! | module | job |
 //! |---|---|

@@ -1,10 +1,11 @@
 //! A pipeline may have commands for several Raft groups, and they must take effect in order. The
-//! planner decides how many of the next *steps* travel together, and whether as a *call* to one
-//! group or as a transaction across groups.
+//! planner decides how many of the next *steps* (commands, scripts or EXECs) travel together, and
+//! whether as a *call* (one request to one group) or as a transaction across groups.
 //!
 //! Two logs have no common order, so calls need one commit for each change of group. A transaction
-//! takes two commits however often the group changes, but it can conflict. Plain commands for one
-//! group therefore go as a call, which has no read set.
+//! takes two commits however often the group changes, but it can conflict: the keys that it has
+//! read, its *read set*, may change. Plain commands for one group therefore go as a call, which has
+//! no read set.
 //!
 //! The plan rests on hints about owners, and safety does not depend on it. A group sends back the
 //! steps that it cannot execute, and the rest of the pipeline gets a new plan.

@@ -1,5 +1,6 @@
 //! A long reply from another Raft group must not be held whole at the client's node. So that node,
-//! the caller, tells the key's owner the shape of the reply, and the owner encodes and streams it.
+//! the caller, tells the key's owner the *shape* of the reply (how the command's outcome becomes
+//! RESP), and the owner encodes and streams it.
 
 use nodesync_base::codec::byte_form;
 use nodesync_commands::table::PortableShape;

@@ -1,7 +1,7 @@
-//! A command can stop for a passing reason: its key has moved to another group, is locked, or
-//! memory is short. One table, [`policy`], says for each reason how long to pause before the retry,
-//! and which error the client gets at the deadline. The connection, the router and the coordinator
-//! of transactions all use it.
+//! A command can stop for a passing reason: its key has moved to another Raft group, is locked by a
+//! transaction across groups, or memory is short. One table, [`policy`], says for each reason how
+//! long to pause before the retry, and which error the client gets at the deadline. The connection,
+//! the router between groups and the coordinator of transactions all use it.
 //!
 //! Only work that is certainly not done comes here. A write whose result is unknown goes again only
 //! to the same group and under the same id, which is the job of `groups/calls/mod.rs`.
@@ -56,7 +56,7 @@ pub fn policy(reason: StopReason) -> RetryPolicy {
         StopReason::NoMemory => row(RetryTrigger::Memory, Rejected::Busy),
         StopReason::BudgetSpent => row(RetryTrigger::Backoff, Rejected::Busy),
         StopReason::PredecessorIncomplete => row(RetryTrigger::Backoff, Rejected::Busy),
-        // The cause may be a lock.
+        // The other group has given no reason, as older releases do. The cause may be a lock.
         StopReason::Unstated => row(RetryTrigger::Transaction, Rejected::NoOwner),
     }
 }

@@ -30,8 +30,8 @@ const BYTES_MAX: usize = 16 << 20;
 pub struct Marker(pub Index);
 
 impl Marker {
-    /// The marker as a message for a link. Older releases ignore a note on this channel that is no
-    /// address.
+    /// The marker as a message for a link. It borrows the internal channel on which nodes name the
+    /// hosts that use Sentinel: older releases ignore a note there that is no address.
     pub fn to_note(self) -> Publication {
         SentinelChannel::Host.message(format!("entry {}", self.0))
     }

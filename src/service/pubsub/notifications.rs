@@ -1,5 +1,8 @@
 //! Keyspace notifications: turns the change of a key into Pub/Sub messages, with Redis's channel
 //! names and in Redis's order. The letters in this file are the flags of `notify-keyspace-events`.
+//!
+//! A node sees only the changes of its own Raft group. So this file also picks out the *topics*
+//! (channels and patterns) for which the node must get the notifications of the other groups.
 
 use nodesync_base::codec::Reader;
 use nodesync_base::types::glob::Glob;

@@ -243,8 +243,8 @@ pub fn matches(glob: &Glob, name: &[u8]) -> bool {
     glob.resume(name, &mut Place::default(), &mut MATCH_STEPS_MAX.clone()) == Some(true)
 }
 
-/// Drops late and repeated messages from other nodes, by the boot and the number of each node's
-/// latest message.
+/// Drops late and repeated messages from other nodes. For each node it keeps the boot (the number
+/// of the node's start) and the number of its latest message.
 #[derive(Debug, Default)]
 pub struct DuplicateFilter(BTreeMap<NodeId, (u64, u64)>);
 

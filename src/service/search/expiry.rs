@@ -1,5 +1,6 @@
 //! A temporary search index (FT.CREATE … TEMPORARY) expires when no node has queried it for its
-//! idle time. The leader of the metadata group drops such indexes, and deletes their documents.
+//! idle time. The leader of the metadata group (the Raft group that keeps the *catalog* of indexes)
+//! drops such indexes, and deletes their documents.
 //!
 //! Queries are not in the log, so each index has a *lease* there, which querying nodes renew. No
 //! wall clock takes part. A node answers a query only within the *renewal interval* after it has
@@ -74,8 +75,8 @@ struct Deletion {
 }
 
 impl IndexExpiry {
-    /// True if the leader of this store has indexes to expire. With REPLICAOF, the source expires
-    /// them.
+    /// True if the leader of this store has indexes to expire. With REPLICAOF, the Redis that the
+    /// cluster follows expires them.
     pub fn is_needed(store: &Store) -> bool {
         !store.catalog().leases().is_empty()
             && !store.following.refuses_writes()

@@ -5,6 +5,9 @@
 //! A query has two halves. Each Raft group computes a *partial* result for its slots, its *share*,
 //! and the client's node *merges* the partials into the reply. With one group, one job does both.
 //! This file schedules the attempts of a job, and `attempt` runs one.
+//!
+//! *Working memory* is the node's bounded pool for requests and replies. A *temporary* index
+//! (FT.CREATE … TEMPORARY) expires unless the nodes that query it *renew* it through the log.
 
 mod attempt;
 mod labels;
@@ -121,7 +124,8 @@ pub enum SearchEnd {
 enum Interruption {
     Wait(Obstacle),
     Fail(Reply),
-    /// A share has failed its check, or was only a probe.
+    /// A share has failed its check for a consistent cut across the groups, or was only a probe:
+    /// that check without the query.
     Checked(Share),
 }
 
@@ -132,8 +136,8 @@ impl From<Error> for Interruption {
 }
 
 impl SearchJob {
-    /// The job for a client's command in a cluster of one group. A strong query must have had its
-    /// ReadIndex.
+    /// The job for a client's command in a cluster of one group. A strong (linearizable) query must
+    /// have had its ReadIndex.
     pub fn whole(now: Now, call: Arc<SearchCall>) -> SearchJob {
         SearchJob::new(now, SearchTask::Whole(call))
     }

@@ -15,8 +15,9 @@
 //! | `upkeep`, `expiry` | a leader records which indexes fit; it drops idle temporary ones |
 //! | `key_filter` | the keys that a user's patterns allow |
 //!
-//! The connection's part is `connection/searching.rs`, and `scatter_search.rs` in the crate
-//! `groups` asks several groups. The commands themselves are in `commands/search`.
+//! A *group* is a Raft group, and a *partial* its result for its own slots. The connection's part
+//! is `connection/waits/searching.rs`, and `scatter_search.rs` in the crate `groups` asks several
+//! groups. The commands themselves are in `commands/search`.
 
 mod expiry;
 mod job;

@@ -2,8 +2,11 @@
 //! is right only if the transaction's later commands cannot change the query's result. This file
 //! checks that: they must neither change the index nor write a key that it covers.
 //!
-//! The `words` are the arguments of [`POSITION_ROW`](nodesync_commands::POSITION_ROW). The reply is
-//! the prefixes of the index if the query may run later, and null otherwise.
+//! The check runs before EXEC, as the internal command
+//! [`POSITION_ROW`](nodesync_commands::POSITION_ROW). Its `words` are the query's name, its index,
+//! the encoded changes of the catalog before the query, those after it, and the encoded keys that
+//! are written after it. The reply is the prefixes of the index if the query may run later, and
+//! null otherwise.
 
 use bytes::Bytes;
 use nodesync_base::codec::Reader;
@@ -28,8 +31,8 @@ pub(super) fn check_in_catalog(words: &[Bytes], catalog: &Catalog) -> Reply {
     verdict(definition == at_end.get(index), definition.map(|index| &**index), keys)
 }
 
-/// The check if only the present definition of the index is known. It fails if the transaction
-/// changes the catalog at all.
+/// The check in a cluster of several Raft groups, where only the present definition of the index is
+/// known. It fails if the transaction changes the catalog at all.
 pub(super) fn check_by_definition(words: &[Bytes], definition: Option<&Definition>) -> Reply {
     let [_, _, earlier, later, keys] = words else { return Reply::Null };
     verdict(earlier.is_empty() && later.is_empty(), definition, keys)

@@ -5,7 +5,8 @@
 //! A strong (linearizable) query also waits for each transaction across groups that was prepared by
 //! then. If a document may have expired, it also waits for the entry that was being applied.
 //!
-//! The file also defines a Raft group's answer to a query that runs in several groups.
+//! The file also defines a Raft group's answer to a query that runs in several groups (its
+//! *share*), the check that all shares agree, and the errors of a query that has waited in vain.
 
 use std::sync::Arc;
 
@@ -38,7 +39,7 @@ pub enum Share {
     Failed(Reply),
     /// The index has a *crossing* after the caller's `CutCheck::known`: an entry in which a
     /// transaction across groups has changed documents. Other groups' shares may lack that
-    /// transaction. From feature level 9 on.
+    /// transaction. Sent only from feature level 9 on, because older releases cannot read it.
     Crossed {
         /// The id of the group's log.
         log: u64,
@@ -76,7 +77,8 @@ pub(super) enum Obstacle {
     /// the other work has ended already.
     NoRelease,
     Index(Lag),
-    /// The index of labels lacks series that a snapshot or a move has brought.
+    /// The index of time series by their labels lacks series that a snapshot or a move of slots has
+    /// brought.
     UnreadLabels,
 }
 

@@ -1,6 +1,7 @@
-//! A leader's background work on search indexes. It reports to the catalog whether each index fits
-//! into its group's memory, and it lets temporary indexes expire. One request is under way at a
-//! time.
+//! A leader's background work on search indexes. It reports to the *catalog* whether each index
+//! fits into its Raft group's memory, and it lets temporary indexes expire. The catalog holds the
+//! definitions of all indexes. One group, the *metadata group*, keeps it, and the others have
+//! copies. One request is under way at a time.
 
 use std::time::Duration;
 
@@ -34,7 +35,8 @@ impl IndexUpkeep {
     /// The time between two calls of [`IndexUpkeep::next`] while there is nothing to ask.
     pub const PAUSE: Duration = Duration::from_millis(25);
 
-    /// True if the leader of this store has work on indexes at this feature level.
+    /// True if the leader of this store has work on indexes at this feature level, the newest
+    /// format that all members understand.
     pub fn is_needed(store: &Store, level: Level) -> bool {
         IndexExpiry::is_needed(store) || due_report(store, level).is_some()
     }
@@ -74,7 +76,7 @@ impl IndexUpkeep {
 }
 
 fn due_report(store: &Store, level: Level) -> Option<FitReport> {
-    // With REPLICAOF, the log takes only the changes of the source.
+    // With REPLICAOF, the log takes only the changes of the Redis that the cluster follows.
     (level.rules().has_index_fits && !store.following.refuses_writes())
         .then(|| store.fit_report())?
 }

@@ -17,7 +17,7 @@
 //! log. A call to another group is not taken back either, and may be retried until its time-out.
 //!
 //! This cannot be the rule for all clients: some close their side right after sending their last
-//! command.
+//! command. This file holds only the inbox that carries the check along with a request.
 
 use std::sync::Arc;
 

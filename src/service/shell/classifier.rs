@@ -1,6 +1,10 @@
 //! To Raft, a proposal is opaque bytes. But the leader needs a few facts to admit one: whether it
 //! grows the data while memory is full, whether it flushes, whether it writes a key that a script
-//! has claimed. This file finds those facts by decoding the commands.
+//! has *claimed* (reserved at the leader, so that other writes wait). This file finds those facts
+//! by decoding the commands.
+//!
+//! A *round* is an entry with the writes of scripts. An *old* FLUSHDB is in the form for a log
+//! without databases. `Foreign` wraps commands that another Raft group has forwarded.
 
 use nodesync_base::types::groups::GroupStep;
 use nodesync_commands::{Command, EnvelopeKind, Scope};

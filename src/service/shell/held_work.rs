@@ -1,7 +1,7 @@
-//! The apply thread cannot skip a committed entry. If its writer is
-//! [blocked](nodesync_store::Blocked) at an entry, for example by a damaged value on disk, all
-//! later entries must wait too. This queue keeps them in order until a retry, while reads and a
-//! peer's snapshot still pass.
+//! The apply thread cannot skip a committed entry. If its writer, which applies entries to the
+//! store, is [blocked](nodesync_store::Blocked) at an entry, for example by a damaged value on
+//! disk, all later entries must wait too. This queue keeps them in order until a retry, while reads
+//! and a peer's snapshot still pass.
 
 use std::collections::VecDeque;
 
@@ -37,6 +37,7 @@ impl BlockedApplyQueue {
     }
 
     /// The next work of a retry. The caller ends the retry as soon as the writer is blocked again.
+    /// `None` also if the writer is *torn*: its records are the state at no index.
     pub fn retry(&mut self, writer: &Writer) -> Option<ApplyWork> {
         if writer.is_torn() { None } else { self.0.pop_front() }
     }

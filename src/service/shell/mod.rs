@@ -14,6 +14,10 @@
 //! with a version, and kept in the store's *overlay* until it is *drained* into the log. It must be
 //! in the overlay before its client gets the answer, or the client would not read its own write. So
 //! only [`AfterStep::complete`] hands out an [`Answer::Stamped`], after it has written the overlay.
+//!
+//! **Other routes.** A request for keys of another Raft group goes to the `Forwarder`. A follower
+//! may *delegate* a script call to the leader, whose shell passes it to the `Delegate`. A script
+//! may *claim* keys at the leader, so that other writes to them wait.
 
 pub mod cancellation;
 pub mod classifier;
@@ -103,7 +107,8 @@ pub struct Shell {
     /// A snapshot that has just arrived, kept for the `Apply::Restore` that the same step may
     /// decide.
     arrived: Option<Box<Snapshot>>,
-    /// The deadlines of the election and drain alarms, as the threads that watch them know them.
+    /// The deadlines of the election and drain alarms (timers), as the threads that watch them know
+    /// them.
     election_at: Now,
     drain_at: Now,
     /// True during a turn. If it is still true when a turn begins, the last turn has panicked.
@@ -420,8 +425,8 @@ impl Shell {
         self.step(now, Input::SnapshotArrived { from, meta, founding, members });
     }
 
-    /// Answers every waiting request, because the node stops. Other nodes may still commit a write,
-    /// so its result is unknown. A read is certainly not done.
+    /// Answers every waiting request as `Unserved`, because the node stops. Other nodes may still
+    /// commit a write, so its result is unknown. A read is certainly not done.
     pub fn cancel_all(&mut self, answers: &mut Answers) {
         for (handle, reply_to) in mem::take(&mut self.waiting) {
             let unserved = match handle {

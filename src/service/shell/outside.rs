@@ -46,7 +46,8 @@ impl std::fmt::Debug for dyn Delegate {
 /// order.
 pub trait Outside {
     /// Appends `records` to the log and syncs it. Then sends `after`, and reports
-    /// [`Input::Persisted`](nodesync_raft::replica::Input::Persisted) with `job`.
+    /// [`Input::Persisted`](nodesync_raft::replica::Input::Persisted) with `job`, the serial number
+    /// of this disk write.
     fn persist(&mut self, records: Vec<WalRecord>, after: Vec<Envelope>, job: JobNo);
 
     /// Sends a message. The network may lose it.

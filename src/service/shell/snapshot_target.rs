@@ -2,7 +2,8 @@
 //!
 //! A transaction across groups replies to its client before each group has applied its writes. A
 //! backup taken at once could lack those writes. So the backup waits, for a bounded time, for the
-//! transactions that are prepared when it begins.
+//! transactions that are *prepared* when it begins: they hold locks in this group, and await the
+//! decision of their two-phase commit.
 
 use std::time::Duration;
 

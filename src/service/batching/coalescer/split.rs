@@ -2,6 +2,9 @@
 //! gets one answer. This file splits that answer: first among the loops ([`SplittingInbox`]), then
 //! among each loop's clients ([`SharedAnswer`]). Each client takes as many outcomes as it has
 //! commands.
+//!
+//! Some answers are never shared: a reply, a search's partial results, or the end of a job of
+//! scripts. `Unserved`, the end of a request without a result, goes to every client.
 
 use std::sync::Arc;
 

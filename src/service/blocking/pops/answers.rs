@@ -4,6 +4,10 @@
 //! faster, the log may have refused them, or a client may have left. So each client is served,
 //! stays blocked, or *rests* before a retry. Elements without a client become *returns*: commands
 //! that put them back.
+//!
+//! The pops for this Raft group's log share one request, whose ticket is `BATCH`. Any other ticket
+//! names one command that was *forwarded* to the owner of its keys. A *first pop* is that of a
+//! client whose keys were never seen empty. `Unserved` is a refusal, or an unknown result.
 
 use std::mem;
 

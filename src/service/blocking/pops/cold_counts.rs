@@ -1,7 +1,7 @@
-//! To serve a blocked XREAD, the node must count the new entries of the stream. If the stream is
-//! *cold* (its value is on disk), a reader thread counts them. The apply thread and the client
-//! loops need the table of blocked clients, so the thread that holds the table must not wait for
-//! the disk.
+//! To serve a blocked XREAD or XREADGROUP, the node must count the new entries of the stream. If
+//! the stream is *cold* (its value is on disk), a reader thread counts them. The apply thread and
+//! the client loops need the table of blocked clients, so the thread that holds the table must not
+//! wait for the disk. Streams that nodes of other Raft groups watch are counted in the same way.
 
 use nodesync_base::types::{Awaited, Failure, Key, Outcome, UnixTime};
 use nodesync_commands::{Command, Get};
@@ -9,7 +9,8 @@ use nodesync_store::{CapturedCommand, Pending, ReaderJob, Store};
 
 use crate::blocking::wait_queues::Availability;
 
-/// What a key has for each kind of awaited element.
+/// What a key has for each `Awaited`: the elements that would end a wait, such as the entries after
+/// an id, or those that a consumer group has not delivered.
 pub type Availabilities = Vec<(Awaited, Availability)>;
 
 /// A count of one cold key that a reader thread is making.

@@ -4,6 +4,11 @@
 //! chooses the first clients in their queues. Their pops go into one request, the *batch*. A pop
 //! that this Raft group cannot take is *forwarded* as a request of its own. An XREAD needs no
 //! request, and is served from the store. Popped elements whose client has left are put back first.
+//!
+//! A key that another group owns is *watched* there, and the owner *reports* its elements. A client
+//! that has blocked without trying its pop gets a *first pop* soon. *Rivals* are other nodes whose
+//! clients wait for the same key: the nodes take turns. *Cold* values are on disk, and are loaded
+//! before the batch is proposed.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem;
@@ -60,7 +65,7 @@ impl PopContext<'_> {
         client.must_forward || client.needs_first_pop || self.is_refused(&client.pop.command)
     }
 
-    /// True if another group owns a key.
+    /// True if another group owns a key, by the layout (the map from slots to groups).
     fn is_remote(&self, key: &Key) -> bool {
         self.store.groups.hold_layout().is_some_and(|layout| !layout.holds(slot_number(key)))
     }

@@ -1,4 +1,5 @@
-//! Keeps later blocked clients from overtaking a forwarded pop.
+//! Keeps later blocked clients (BLPOP and its relatives) from overtaking a *forwarded* pop: one
+//! that is sent as a request of its own, because its keys are locked or in another Raft group.
 //!
 //! A forwarded pop travels apart from the node's batch of pops, so a later pop could take its
 //! element. It therefore *reserves* its keys until its answer. Serving the clients of a reserved

@@ -1,6 +1,7 @@
 //! A *job* is a part of a client's pipeline that holds scripts. Forwarding its steps one by one
 //! would cost a commit for each. This file describes the steps to the [planner](super::plan), which
-//! chooses the first steps that travel to other Raft groups together: the job's *bundle*.
+//! chooses the first steps that travel to other Raft groups together: the job's *bundle*. A bundle
+//! is *staged*: executed on a private copy of its keys before the log gets it.
 
 use nodesync_base::types::GroupId;
 use nodesync_commands::{Command, Scope};
@@ -26,7 +27,8 @@ pub struct JobPlanner<'a> {
 impl JobPlanner<'_> {
     /// Plans at most `steps_max` steps of a job, and makes the chosen ones its bundle.
     pub fn choose_bundle(&self, job: &mut Job, steps_max: usize) -> Plan {
-        // While writes that grow the data are refused, each step needs its own verdict.
+        // Bundles need a feature level (a format that all members understand) with pipelines. While
+        // writes that grow the data are refused, each step needs its own verdict.
         let may_bundle = job.caller.level.rules().has_pipelines
             && job.caller.growth_refusal.is_none()
             && job.consistency != ReadConsistency::Local;

@@ -4,6 +4,9 @@
 //! and the client's node *merges* the partials into the reply. With one group, one attempt does
 //! both. Each half runs within limits of time and working memory. An attempt never waits: if its
 //! index is not ready or memory is short, it stops, and the [job](super::SearchJob) tries again.
+//!
+//! Commands that need no index run here too: those on cursors, and those that only read the
+//! *catalog*, the definitions of all indexes.
 
 use std::sync::Arc;
 
@@ -109,7 +112,8 @@ impl Attempt<'_, '_> {
         end(call, call.query.index(), self.limited(None, |budget| read(&words, catalog, budget))?)
     }
 
-    /// True for a temporary index that this node has not renewed lately.
+    /// True for a temporary index that this node has not renewed lately. Without a renewal through
+    /// the log, the index would expire although it is in use.
     fn must_renew(&self, definition: &Definition) -> bool {
         let (store, Some(idle_time)) = (self.cx.store, definition.idle_time) else { return false };
         let is_old = |at| (self.cx.now)().since(at) >= renewal_interval(idle_time);
@@ -250,8 +254,10 @@ impl Attempt<'_, '_> {
         Ok((partial, slots))
     }
 
-    /// The `wanted` slots that this version of the index answers for. The [`CutCheck`] may end the
-    /// job instead.
+    /// The `wanted` slots that this version of the index answers for, by its layout (the map from
+    /// slots to groups). The [`CutCheck`] may end the job instead. `crossed_at` is the latest entry
+    /// in which a transaction across groups has changed documents: other groups' shares may lack
+    /// that transaction.
     pub fn covered(
         &self,
         position: &LogPosition,
@@ -265,7 +271,8 @@ impl Attempt<'_, '_> {
             let log = layout.id_of(layout.own).unwrap_or(0);
             return Err(Interruption::Checked(Share::Crossed { log, applied: position.applied }));
         }
-        // A frozen slot counts too: at the ReadIndex no other group had written to it.
+        // A slot that is frozen for a move counts too: at the ReadIndex no other group had written
+        // to it.
         let is_valid = layout.ownership == Ownership::Valid;
         let slots = if is_valid { wanted.and(&layout.held()) } else { SlotSet::default() };
         if check.is_probe {

@@ -1,7 +1,8 @@
 //! Runs the queries that select time series by their labels, such as TS.MRANGE. Like a search, such
 //! a query has two halves: each Raft group computes a *partial* result for its slots, and the
 //! client's node merges the partials. A [`LabelScope`] takes the place of the definition of an
-//! index.
+//! index. It names the database, and what a further round must read if a compaction rule links
+//! series of different groups.
 
 use std::sync::Arc;
 
@@ -75,7 +76,7 @@ impl Attempt<'_, '_> {
         wanted: &SlotSet,
     ) -> Result<(LabelPartial, SlotSet), Interruption> {
         let (store, database) = (self.cx.store, scope.database);
-        // A prepared transaction may create a series at any key of the database.
+        // A prepared transaction across groups may create a series at any key of the database.
         let covers = |key: &[u8]| Database::of(key) == database;
         self.readiness.position(store, &covers, query.is_strong).map_err(Interruption::Wait)?;
         let snapshot = SeriesSnapshot::new(store, database, &request.filter, request.is_latest());
