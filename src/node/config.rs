@@ -1,9 +1,9 @@
 //! The configuration of a node: its command line, and the checked settings that follow from it.
 //!
 //! Settings come from flags, variables, a TOML file or a redis.conf. All become one command line,
-//! which clap parses into [`NodeArgs`]. [`Config::new`] checks that, before the node touches a file
-//! or a socket, so that a mistake cannot leave a half-started node. `table.rs` declares the
-//! settings, and with them both types.
+//! which clap parses into [`NodeArgs`]. [`Config::new`] checks that, before the node touches its
+//! data or a socket, so that a mistake cannot leave a half-started node. `table.rs` declares the
+//! settings, and with them both types. This file also lists their values for CONFIG GET.
 
 mod access;
 mod address;
@@ -105,7 +105,7 @@ impl Config {
             || self.election_timeout != Settings::ELECTION_TIMEOUT
     }
 
-    /// Whether the node moves cold values to its disk, given this `maxdisk`.
+    /// Whether the node keeps cold (rarely used) values only on its disk, given this `maxdisk`.
     #[doc(hidden)]
     pub fn tiering(&self, disk_max: u64) -> TieringMode {
         match disk_max {
@@ -231,7 +231,8 @@ impl Config {
         !self.accepts_peers() || !self.has_tcp()
     }
 
-    /// True if the settings name no other node.
+    /// True if the settings name no other node: no peer, no member to `--join`, and no cluster to
+    /// `--extend` by a new Raft group.
     pub(crate) fn starts_alone(&self) -> bool {
         self.peers.is_empty() && self.join.is_none() && self.extend.is_none()
     }

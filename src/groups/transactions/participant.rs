@@ -1,8 +1,11 @@
-//! The work of a group in a transaction that needs no log entry, and that any member can do.
+//! A transaction may span several Raft groups (shards). This file has the work of one such group
+//! that needs no log entry, and that any member can do. None of it changes the store.
 //!
-//! The member executes the group's commands (its *branch*) on a private view of the store, a
-//! *stage*, and returns their results with the states of the keys read. For a transaction that has
-//! only read, it validates that those states still hold. Neither changes the store.
+//! - The member executes the group's commands (its *branch*) on a private view of the store, a
+//!   *stage*. It returns their results and the *read set*: the keys read, with their versions.
+//! - For a transaction that has only read, it validates that the read set still holds.
+//! - If the store has damaged blocks, it tries a committed transaction's writes before their
+//!   `finish` step is logged. If they cannot run, `stall` is logged instead, and the locks stay.
 
 use std::sync::Arc;
 
@@ -18,7 +21,7 @@ use nodesync_store::{AppliedSizes, Store};
 
 use crate::wire::message::Execute;
 
-/// The transactions that must end before a branch can run.
+/// The transactions that must end before a branch can run. `holder` is the branch's transaction.
 ///
 /// # Errors
 /// The reason why waiting would not help.
@@ -103,10 +106,11 @@ pub(crate) fn stall_for(store: &Arc<Store>, command: &Command<'_>) -> Option<Byt
     Some(GroupStep::Transaction(Box::new(step)).command())
 }
 
-/// The encoded commands that rebuild these keys, as far as they fit into `bytes_max`.
+/// The encoded commands that rebuild these keys, as far as they fit into `bytes_max`. The
+/// coordinator (the client's node) uses the copies to guess the results of commands.
 fn copy(store: &Store, keys: &[Key], mut bytes_max: u64) -> Vec<(Key, Bytes)> {
     let copy = |key: &Key| {
-        // A copy only improves guesses, so a long cold value is not worth a read.
+        // A copy only improves guesses, so a long value that is on disk is not worth a read.
         store.stored(key).filter(|record| record.cold_bytes() as u64 <= bytes_max)?;
         let mut outcome = store.read(&Dump::of(key));
         bytes_max = bytes_max.checked_sub(outcome.weight() as u64)?;

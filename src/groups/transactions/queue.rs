@@ -1,6 +1,6 @@
-//! Transactions across groups are expensive, and abort each other on shared keys. So requests wait
-//! in this queue, which decides when each begins an attempt, and which requests share one as a
-//! *batch*.
+//! Transactions across Raft groups (shards) are expensive, and abort each other on shared keys. So
+//! the requests of a node's clients wait in this queue. It decides when each begins an *attempt*,
+//! one try of the optimistic two-phase commit, and which requests share an attempt as a *batch*.
 //!
 //! **Requests for the same key.** Attempts of one node on the same key would only abort each other.
 //! So a request waits while its node has an attempt on one of its keys. All requests that have
@@ -9,8 +9,8 @@
 //!
 //! **Disjoint requests.** An attempt costs far more than a short write in it. So *blind* writes,
 //! which read nothing, run as one transaction if they are for the same groups. They need no result
-//! from any group, so none waits for another's locked or cold key. After a conflict each gets its
-//! own attempt.
+//! from any group, so none waits for another's key to be unlocked or read from disk. After a
+//! conflict each gets its own attempt.
 //!
 //! Both are sound, because the requests of a batch are concurrent. Linearizability lets them take
 //! effect in any order, and so also at the same moment.
@@ -119,7 +119,8 @@ impl BatchQueue {
             return Some(batch);
         }
         let groups = batch.groups(owner);
-        // A request for one group is here only because it has met a lock or a frozen slot.
+        // A request for one group is here only because it has met a lock, or a slot that is frozen
+        // for its move to another group.
         if groups.len() < 2 || self.apart > 0 {
             self.apart = self.apart.saturating_sub(1);
             batch.joins_disjoint = false;
@@ -144,6 +145,7 @@ impl BatchQueue {
             // requests.
             batch.joins_disjoint &= !is_busy;
             let may_wait = now < batch.due_at + WAIT_MAX;
+            // `is_alone`: the batch was split off from a failed one, and must not be joined again.
             if now < batch.due_at || !batch.is_alone && is_busy && may_wait {
                 self.waiting.push_back(batch);
                 continue;

@@ -1,10 +1,15 @@
-//! A transaction's coordinator may die while groups hold its locks, or before all have heard the
-//! decision. Each leader therefore ends the transactions in its store whose coordinators are
-//! silent.
+//! The coordinator of a transaction across Raft groups (the client's node) may die while groups
+//! hold its locks, or before all have heard the decision. Each group's leader therefore ends the
+//! transactions in its store whose coordinators are silent.
 //!
 //! The leader asks the *decider*, the group whose log decides the commit, and logs the answer.
-//! Time-outs only say when to ask: a coordinator that is alive after all gets the same answer. A
-//! leader that keeps a commit decision sends `finish` to the groups that may lack it.
+//! Time-outs only say when to ask: a coordinator that is alive after all gets the same answer. If
+//! the decider was restored from a backup or removed, the other groups are asked, and any commit
+//! among them wins. A leader that keeps a commit decision sends `finish` (apply the prepared writes
+//! and unlock) to the groups that may lack it, and then forgets the decision.
+//!
+//! Every member also reports *stalled* transactions to the operator: they are committed, but their
+//! writes need a value that is damaged on disk.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -29,7 +34,7 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(2);
 /// The transactions that this node has seen in its store.
 #[derive(Default)]
 pub(super) struct Recovery {
-    /// The revision of the store's locks at the latest turn.
+    /// The change counter of the store's lock table at the latest tick.
     pub revision: u64,
     /// For each transaction: its count of renewals (`None` for a decision), and the time at which
     /// that last changed. Every member tracks this, so that a new leader need not wait anew.
@@ -54,13 +59,13 @@ struct Inquiry {
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum RecoveryStep {
-    /// Sends `resolve` to the decider.
+    /// Sends `resolve` to the decider, which returns its decision, or aborts if it has none.
     Decider,
     /// Sends `resolve` to all groups, because the decider's log is lost.
     Survivors,
     /// Sends `finish` to the groups that may lack this group's decision.
     Unfinished,
-    /// Logs the last step in this group.
+    /// Logs the last step in this node's own group.
     Own,
 }
 
@@ -89,8 +94,8 @@ impl Recovery {
             return;
         }
         for OpenTransaction { id, decider, peers, is_prepared, has_staged, .. } in open {
-            // A transfer is expensive to repeat, so it should outlast an election or a slow
-            // snapshot.
+            // A long value that is being transferred from another group is expensive to send again,
+            // so its transaction should outlast an election or a slow snapshot.
             let is_in_transfer = has_staged && !is_prepared;
             // While apply waits for a snapshot, the coordinator's renewals wait in the log.
             if is_in_transfer && has_paused && cx.node.facts().commit > applied {
@@ -150,7 +155,8 @@ impl Recovery {
         }
     }
 
-    /// Takes the result of a step.
+    /// Takes the result of a step. `Unserved` means that the step was refused, or its fate is
+    /// unknown.
     pub fn ended(
         &mut self,
         cx: &mut Context<'_>,
@@ -178,6 +184,7 @@ impl Recovery {
     fn conclude(&mut self, cx: &mut Context<'_>, steps: &mut Steps, id: TransactionId) {
         let Some(inquiry) = self.inquiries.remove(&id) else { return };
         let action = match (inquiry.question, inquiry.is_committed) {
+            // `Salvage` commits like `Finish`, even though this group has answered a `resolve`.
             (RecoveryStep::Survivors, Some(true)) => Action::Salvage,
             (RecoveryStep::Decider | RecoveryStep::Survivors, Some(is_committed)) => {
                 Action::Finish { is_committed }
@@ -209,7 +216,7 @@ impl Inquiry {
     }
 }
 
-/// Those of these groups that have not left the cluster.
+/// Those of these groups that are still in `layout`, the cluster's list of groups.
 fn remaining<'p>(
     layout: &Layout,
     groups: impl IntoIterator<Item = &'p Participant>,

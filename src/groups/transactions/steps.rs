@@ -1,7 +1,9 @@
-//! Each step of a transaction (`lock`, `prepare`, `commit`, `finish` and so on) must enter a
-//! group's log, and a log entry costs a sync. So the steps that all transactions have for a group
-//! in one turn share a call, and so an entry. Steps that are not urgent wait for the next such
-//! entry.
+//! Sends the steps of transactions across Raft groups, and returns each result to the step's owner.
+//!
+//! Each step (`lock`, `prepare`, `commit`, `finish` and so on) must enter a group's log, and a log
+//! entry costs a sync. So the steps that all transactions of this node have for a group at one time
+//! share a *call* (one request to that group), and so an entry. Steps that are not urgent wait for
+//! the next such entry.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem;
@@ -17,7 +19,8 @@ use crate::wire::message::Body;
 /// A call of this many bytes takes no further step. So parts of long values share no entry.
 const CALL_BYTES: usize = 128 << 10;
 
-/// The part of the coordinator that waits for the outcome of a step.
+/// The part of this node that waits for the outcome of a step: an attempt (one try of a
+/// transaction) by its number, or the recovery of a transaction whose coordinator is silent.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum StepOwner {
     Attempt(u64),
@@ -98,6 +101,7 @@ impl Steps {
         self.later.values_mut().for_each(|(at, _)| *at = Now(0));
     }
 
+    /// Tells the group that this node awaits the decision of no attempt below the returned number.
     fn floor(&self, id: TransactionId) -> u64 {
         self.undecided.first().map_or(id.request.seq, |first| id.request.seq.min(*first))
     }
@@ -129,7 +133,8 @@ impl Steps {
         }
     }
 
-    /// Takes the result of a call. Returns the result of each of its steps.
+    /// Takes the result of a call. Returns the result of each of its steps. `Unserved` means that
+    /// the step was refused, or that its fate is unknown.
     pub fn ended(
         &mut self,
         number: u64,

@@ -1,6 +1,7 @@
 //! A client that listens at one node (`CHANGES … CLUSTER`, keyspace notifications, PUBSUB) expects
-//! to hear the whole cluster. Its node therefore asks the other groups. This file has those calls
-//! and their responses. A group's *feed* is its list of recent changes, kept in memory.
+//! to hear the whole cluster. Its node therefore asks the other Raft groups (shards). This file has
+//! those requests (*calls*) and their responses. A group's *feed* is its list of recent changes,
+//! kept in memory, which NodeSync's command CHANGES reads page by page.
 
 use nodesync_base::codec::byte_form;
 use nodesync_base::types::{Index, Publication, Value};
@@ -17,7 +18,8 @@ pub enum ListenCall {
     Changes { since: Option<FeedPosition>, query: ChangesQuery },
     /// Waits at most `millis` for a change after the index `since` → `Done`.
     AwaitChange { since: Index, millis: u64 },
-    /// Waits at most `millis` for keyspace notifications of these classes → `Events`.
+    /// Waits at most `millis` for keyspace notifications after the log index `since` → `Events`.
+    /// `classes` has a bit for each wanted class of `notify-keyspace-events`.
     Events { since: Option<Index>, classes: u16, millis: u64 },
     /// Like `Events`, with more bits for the classes that have subkey channels → `Events`.
     SubkeyEvents { since: Option<Index>, classes: u32, millis: u64 },
@@ -68,7 +70,8 @@ pub struct GroupPage {
     pub first: Option<Index>,
     /// The changes that match the query, as the client gets them.
     pub changes: Vec<Reply>,
-    /// The slots that arrive with the page's first entry. No later entry of a page brings slots.
+    /// The hash slots that move to this group with the page's first entry. No later entry of a page
+    /// brings slots.
     pub arrivals: Vec<Handover>,
     /// The slots that have left the group since the requested position, even after this page.
     pub departures: Vec<Handover>,

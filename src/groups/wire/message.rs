@@ -1,8 +1,18 @@
-//! The requests between groups (*calls*), their responses, and the encoding of both.
+//! The requests between the Raft groups (shards) of a cluster, called *calls*, their responses, and
+//! the encoding of both. A node also sends calls to its own group.
 //!
 //! A caller repeats a call until some member of the called group answers, so each call may arrive
-//! several times. A *level* is a group's feature level: only a group at that level can read the
-//! call. An *outcome* is the result of one command, before it is rendered as a RESP reply.
+//! several times. The terms:
+//!
+//! - A *level* is a group's feature level, the newest format that all its members understand.
+//! - An *outcome* is the result of one command, before it is rendered as a RESP reply.
+//! - An *eventual* connection has chosen eventual consistency: one node answers it, and its writes
+//!   enter the log later.
+//! - The *metadata* is the state of the whole cluster, such as index definitions. One group, the
+//!   *metadata group*, keeps it.
+//! - A *layout* is a group's record of the cluster's groups and of the owners of the hash slots. A
+//!   *move* transfers slots to another group.
+//! - A *standby* is a member that never votes.
 
 use std::collections::BTreeMap;
 
@@ -61,15 +71,16 @@ impl Addressed {
 pub enum Call {
     /// Applies encoded commands through the log, at most once for each `id` → `Outcomes`.
     Write { id: ForeignId, commands: Bytes },
-    /// Runs encoded reads → `Outcomes` of the first reads, at least one. Only a node's own eventual
-    /// connections read without a ReadIndex.
+    /// Runs encoded reads → `Outcomes` of the first reads, at least one. `is_eventual` skips the
+    /// ReadIndex, and is set only in a call to the node's own group.
     Read { commands: Bytes, is_eventual: bool },
     /// Runs a scatter read, such as KEYS, on those of `slots` that the group serves → `Surveyed`.
     Survey { slots: SlotSet, command: Bytes },
-    /// Runs an encoded script job → `Job`. A job that may write has an id.
+    /// Runs an encoded *job*, the run of a Lua script or function → `Job`. A job that may write has
+    /// an id.
     Job { id: Option<ForeignId>, job: Bytes },
-    /// Waits at most `millis` until one of the keys may have an element → `Done`. For a group below
-    /// level 8.
+    /// Waits at most `millis` until one of the keys may have an element of the `Awaited` kind, for
+    /// BLPOP and its relatives → `Done`. For a group below level 8.
     Watch { wants: Vec<(Key, Awaited)>, millis: u64 },
     /// Publishes to the subscribers of all members → `Done`. For a group below level 8.
     Publish(Vec<Publication>),
@@ -84,8 +95,8 @@ pub enum Call {
     /// Logs the first layout of a new group, whose log has this id → `Done`. A node sends this call
     /// only to itself.
     Enter { id: u64, report: Box<GossipReport> },
-    /// Asks whether the called member has drained its eventual writes for the slots of this
-    /// `freeze` → `Done`, with the answer.
+    /// Asks whether the called member has no more eventual writes outside the log for these slots,
+    /// which the entry `freeze` has frozen for a move → `Done`, with the answer.
     Drain { freeze: Index, slots: SlotRange },
     /// Asks for a description after a ReadIndex → `Description`, with the metadata if the group
     /// keeps it.
@@ -219,7 +230,7 @@ pub enum Body {
     Done(bool),
     /// A final refusal: no other member would answer differently.
     Refused(String),
-    /// This copy of the call has no result. Another member may have one.
+    /// This copy of the call was refused, or its fate is unknown. Another member may have a result.
     Unserved(Unserved),
     BranchReport(Box<BranchReport>),
     Stopped(StopReason),
@@ -314,7 +325,8 @@ pub enum BackupStep {
     Read(u64),
     /// The member releases its group, and drops the snapshot → `Released`.
     End,
-    /// A standby asks its leader to hold and release all groups → `Cut` or `NoCut`.
+    /// A standby asks its leader to hold and release all groups, which gives snapshots of one point
+    /// in time (a *cut*) → `Cut` or `NoCut`.
     Cut,
 }
 

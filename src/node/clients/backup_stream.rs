@@ -1,4 +1,5 @@
-//! Passes a backup from the thread that encodes it to the thread that sends it to the client.
+//! Passes a backup or an RDB file from the thread that encodes it to the thread that sends it: to a
+//! client, or to the node that collects a backup of all Raft groups.
 //!
 //! A backup may be too large for memory, and the sending thread must not wait long for the encoder.
 //! So the bytes travel in pieces through a bounded channel, and a read that comes too early fails

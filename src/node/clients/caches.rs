@@ -15,7 +15,8 @@
 //!    (`src/service/tracking.rs:note`).
 //! 3. A write: `src/store/changes/hook.rs:notify` lists the changed keys, and
 //!    `src/node/workers/apply.rs:publish_changes` hands them to `src/service/tracking.rs:changed`.
-//!    For eventual writes `src/node/state/core.rs:tell_caches` does so.
+//!    For eventual writes, which are visible before they are in the log,
+//!    `src/node/state/core.rs:tell_caches` does so.
 //! 4. The message leaves like a published one (`state/pubsub.rs`), after each reply that may
 //!    hold the old value (`src/service/connection/replies/pushes.rs:push`), and before the replies
 //!    to later commands (`src/service/connection/caching.rs:invalidate_before`).
@@ -114,8 +115,8 @@ impl ClientTracking {
         self.are_used.store(!table.is_unused(), Ordering::Relaxed);
     }
 
-    /// Gives a tracking client new options, while its old options hold until
-    /// [`ClientTracking::end_former`].
+    /// Gives a tracking client new options while replies to its earlier commands are outstanding.
+    /// Its old options hold too, until [`ClientTracking::end_former`].
     pub fn overlap(
         &self,
         client: &Arc<ConnectedClient>,
@@ -166,7 +167,8 @@ impl ClientTracking {
         table.evict_excess(limits, |stale, targets| self.tell(stale, NO_ENTRY, targets));
     }
 
-    /// Reports that a client has the outcomes of its writes ([`TrackedKeys::end_writes`]).
+    /// Reports that a client has the outcomes of the writes in `run`, a batch of its commands.
+    /// Sends the invalidations that were withheld meanwhile, except for its `own` changes.
     pub fn end_writes(&self, client: &ConnectedClient, run: u64, own: &[ChangeSource]) {
         let tell = |stale, targets| self.tell(stale, NO_ENTRY, targets);
         self.table.lock().end_writes(client.id, run, own, tell);

@@ -1,5 +1,5 @@
-//! Passes a backup of all Raft groups from the thread `groups`, which collects it, to the thread
-//! that sends it to the client.
+//! Passes a backup of all Raft groups (shards) from the thread `groups`, which collects it from
+//! those groups, to the thread that sends it to the client.
 //!
 //! The collector must not block. So the channel is unbounded, and the collector asks whether the
 //! reader has capacity, and whether it has left.

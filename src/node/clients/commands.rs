@@ -2,7 +2,7 @@
 //! with the filters and flags of CLIENT LIST. Also the `timeout` that closes idle clients.
 //!
 //! Another thread serves the target client, so these functions only set a flag and wake that
-//! thread.
+//! thread. `evict` closes a client in that way, whatever the reason.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -40,6 +40,7 @@ impl ConnectedClient {
     /// The client's type, as in `CLIENT LIST TYPE`: normal, pub/sub or replica.
     pub fn kind(&self) -> ClientKind {
         let (_, profile) = self.latest();
+        // `topics` counts the subscribed channels, patterns and shard channels, and MONITOR.
         match profile.topics {
             _ if profile.is_replica => ClientKind::Replica,
             [0, 0, 0, _] => ClientKind::Normal,
@@ -113,8 +114,8 @@ impl Clients {
         paused.for_each(|client| client.wake());
     }
 
-    /// Closes the clients that have sent no command for longer than `timeout`. Clients that listen
-    /// to channels may stay silent.
+    /// Closes the clients that have sent no command for longer than `timeout`. Clients that wait
+    /// for a reply, subscribe to channels or run MONITOR may stay silent.
     pub fn close_idle(&self, timeout: Duration) {
         for client in self.list() {
             let (active, profile) = client.latest();

@@ -1,5 +1,5 @@
-//! The number of connections that a node admits, as far as the system's limit on open files
-//! (`ulimit -n`) allows.
+//! Computes at the start how many connections a node admits, after it has raised the system's limit
+//! on open files (`ulimit -n`) as far as needed and allowed.
 //!
 //! A node without a free file descriptor could not begin the next segment of its log, and would
 //! have to stop. So the descriptors that the log, the snapshots and the peer links may need at a
@@ -71,8 +71,8 @@ impl ConnectionLimits {
     /// Lowers these limits to fit an address space of `bytes`.
     fn with_addresses(mut self, bytes: u64) -> ConnectionLimits {
         self.threads = address_space::threads_max(bytes);
-        // With either front end, an unauthenticated connection that claims to be a peer gets a
-        // thread.
+        // With threads or with event loops, an unauthenticated connection that claims to be a peer
+        // gets a thread.
         self.unauthenticated = self.unauthenticated.min(self.threads / 4);
         self.client_threads = address_space::client_threads_max(bytes);
         self

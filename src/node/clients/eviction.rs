@@ -12,8 +12,12 @@
 //! a few of them at a time (`read_turns.rs`). The turns bound the memory of those requests, so no
 //! client is closed for that memory.
 //!
-//! A client is charged when it waits for its next bytes or for space in its socket, and in a loop
-//! also after a long read. So a short request that is answered at once costs only a comparison.
+//! A client is charged when it waits for its next bytes or for space in its socket, and in an event
+//! loop also after a long read. So a short request that is answered at once costs only a
+//! comparison.
+//!
+//! A *record* is the allocation of a stored value, which replies share instead of copying it.
+//! *Working memory* is the node's separate budget for all that it needs beside its data.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -44,10 +48,11 @@ pub struct ClientReservation {
     /// Otherwise the next long reply would be admitted too early, and exceed the clients' limit.
     reserved: Reserved,
     /// The connection's revision for which `values` were collected; 0 if all replies are written.
+    /// The revision rises whenever the replies may share further values.
     revision: u64,
     read_turns: Arc<SharedReadTurns>,
-    /// The client's ticket in `read_turns`, and the number of its commands before the request that
-    /// needs the turn.
+    /// The client's place in the queue of `read_turns`, and the number of its commands before the
+    /// request that needs the turn.
     turn: Option<(TurnTicket, u64)>,
 }
 

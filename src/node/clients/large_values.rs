@@ -2,7 +2,8 @@
 //!
 //! A shared value costs nothing while the store holds it too, so any number of clients may read a
 //! value that fills the memory. Once the store has replaced the value, only the replies retain it.
-//! Then it counts in full, as working memory and against `--max-client-memory`.
+//! Then it counts in full: against `--max-client-memory`, and as working memory (the node's budget
+//! for all that it needs beside its data).
 //!
 //! Writes do not look for readers, which would cost each of them time. The node looks for replaced
 //! values at each heartbeat instead.
@@ -16,7 +17,7 @@ use nodesync_store::Store;
 /// A smaller value always counts as if it were replaced. This bounds the number of values to check.
 const LARGE_BYTES: usize = 1 << 20;
 
-/// Identifies the record of a large value, without keeping the record in memory.
+/// Identifies the record (the allocation) of a large value, without keeping it in memory.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(super) struct LargeValue {
     address: usize,

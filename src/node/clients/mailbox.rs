@@ -1,8 +1,8 @@
-//! The mailbox of an event loop.
+//! The mailbox of an event loop, and [`Loops`], which spreads connections over a node's loops.
 //!
 //! An event loop serves many connections, and only its own thread may touch them. So other threads
 //! post mail and wake the loop: new connections, answers to requests, notices of push messages, and
-//! requests to close a connection.
+//! requests to close a connection. A *key* is a connection's index in its loop, not a Redis key.
 
 use std::io;
 use std::net::{SocketAddr, TcpStream};
@@ -67,6 +67,7 @@ pub struct MovedClient {
 #[derive(Default)]
 pub struct LoopMail {
     pub new_sockets: Vec<NewSocket>,
+    /// The answers of the Raft core, each with the number (ticket) of its request.
     pub answers: Vec<(Ticket, Answer)>,
     /// Clients to close because of their memory: the key in the loop, and the client's id.
     pub evicted: Vec<(usize, u64)>,

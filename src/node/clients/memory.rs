@@ -43,15 +43,17 @@ pub struct ClientMemory {
     /// The bytes of the records in `pins`, of replaced large values, of waiting messages, and of
     /// the node's tables.
     shared: AtomicUsize,
-    /// The larger records in waiting replies, by address and length, each with the number of
-    /// clients. The length is a part of the key. A client is charged for a value until its next
-    /// update, even if the value is already written and freed, and meanwhile a longer record may
-    /// get the same address.
+    /// The larger records (allocations of stored values) in waiting replies, by address and length,
+    /// each with the number of clients. The length is a part of the key. A client is charged for a
+    /// value until its next update, even if the value is already written and freed, and meanwhile a
+    /// longer record may get the same address.
     pins: Mutex<HashMap<(usize, usize), usize, RandomState>>,
     pub(super) large: Mutex<LargeValues>,
-    /// The node's working memory, in which the copies of values in unread replies count.
+    /// The node's budget for all memory beside its data. The copies of values in unread replies
+    /// count there.
     pub(super) working: Arc<WorkingMemory>,
-    /// The bytes above the limit for which no client is closed, because requests take turns.
+    /// The bytes above the limit for which no client is closed. They belong to long requests, which
+    /// are bounded because the node reads only a few at a time (`read_turns.rs`).
     pub(super) tolerated: AtomicUsize,
     peak: AtomicUsize,
     /// The number of clients closed since the start because of their memory.

@@ -1,6 +1,7 @@
 //! CLIENT PAUSE: holds back all commands, or only writes, until a given time.
 //!
-//! Every command must check for a pause, so the check is one atomic load while there is none.
+//! Every command must check for a pause, so the check is one atomic load on a node that is never
+//! paused.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -10,8 +11,10 @@ use parking_lot::Mutex;
 /// The end time and the mode of the current CLIENT PAUSE.
 #[derive(Default)]
 pub struct Pause {
-    /// False without a pause. Every command reads this flag, and needs the lock only if it is set.
+    /// Set by CLIENT PAUSE, and cleared only by CLIENT UNPAUSE, not when the time is over. Every
+    /// command reads this flag, and needs the lock only if it is set.
     is_on: AtomicBool,
+    /// The end of the pause, and whether it holds back only writes.
     until: Mutex<Option<(Now, bool)>>,
 }
 

@@ -8,6 +8,9 @@
 //! and from then on the apply thread reports their changes. So no element is missed, by the same
 //! argument as in [`waits`](super::waits).
 //!
+//! Clients of other nodes, also of other Raft groups (*callers*), may wait for the same key. For
+//! fairness the table follows the pops of all nodes in the log, so that the nodes take *turns*.
+//!
 //! # The path of a blocking pop
 //!
 //! 1. `BLPOP jobs 0` finds nothing (`src/service/connection/waits/popping.rs:may_pop`), even after
@@ -42,8 +45,8 @@ pub struct BlockedClients {
     table: Mutex<WaitingPops<Arc<ConnectedClient>>>,
     /// False if the table is unused. Then the apply thread need not report changes.
     are_there: AtomicBool,
-    /// True if the store refused writes after the latest entry: it followed a source, or was
-    /// fenced.
+    /// True if the store refused writes after the latest entry, because of REPLICAOF: the cluster
+    /// followed another server, or was fenced so that another server could take over.
     is_replica: AtomicBool,
     /// The pop thread sleeps on this channel, which holds at most one wake-up.
     news: Receiver<()>,
@@ -160,8 +163,8 @@ impl BlockedClients {
         self.with(WaitingPops::follow_turns);
     }
 
-    /// For each node of another group that waits for this key, the number of this group's clients
-    /// ahead of it ([`WaitingPops::rivals_of_callers`]).
+    /// For each node of another Raft group that waits for this key, the number of clients of this
+    /// node's group ahead of it. `queue` numbers the clients that compete for the same elements.
     pub fn rivals_of_callers(&self, key: &Key, queue: u32) -> Vec<u64> {
         self.table.lock().rivals_of_callers(key, queue)
     }
@@ -181,7 +184,8 @@ impl BlockedClients {
         self.with(WaitingPops::all_changed);
     }
 
-    /// Takes the reports of other groups on the elements of their keys.
+    /// Takes the reports of other Raft groups on the elements of their keys, for which clients of
+    /// this node wait.
     pub fn report_elements(&self, reports: Vec<(Key, ElementCounts)>) {
         self.with(|table| table.report_elements(reports));
     }
@@ -196,7 +200,8 @@ impl BlockedClients {
         self.table.lock().count_keys()
     }
 
-    /// Adds a client to the queues of its keys.
+    /// Adds a client to the queues of its keys. With `must_ask`, the client has not tried to pop
+    /// yet.
     pub fn block_on_keys(
         &self,
         client: &Arc<ConnectedClient>,

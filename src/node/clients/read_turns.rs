@@ -9,8 +9,10 @@
 //! loses the turn, and asks again when the doubled part has arrived. So a slow client holds up the
 //! others only once for each doubling, however long it takes.
 //!
-//! Short and long requests have separate queues, called lanes, because a long request may wait for
-//! working memory during its turn. In each lane the oldest request goes first.
+//! Short and long requests have separate queues, called lanes, because during its turn a long
+//! request may wait for working memory (the node's budget beside its data). In each lane the oldest
+//! request goes first. An `Upload` is a partly received request: its expected and its arrived
+//! length.
 //!
 //! MULTI and MSET do not announce their length, so a request may outgrow its turn. The request then
 //! keeps that turn, and waits for a larger turn in a third lane. There each request counts at least
@@ -51,7 +53,8 @@ const PATIENCE_MAX: Duration = Duration::from_secs(1);
 /// A turn ends after this time in any case: its client may be blocked in a later command.
 const TURN_MAX: Duration = Duration::from_secs(10);
 
-/// The clients that have a turn or wait for one.
+/// The clients that have a turn or wait for one. `C` is a handle by which the caller wakes a
+/// client.
 pub(super) struct ReadTurns<C> {
     /// The lanes of short requests, of long requests, and of requests that have outgrown a turn.
     lanes: [TurnQueue<C>; 3],

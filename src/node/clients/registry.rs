@@ -1,9 +1,10 @@
-//! The table of connected clients, and the node's connection counters.
+//! The table of connected clients, and the node's counters: statistics for INFO, and the numbers of
+//! connections, backups, migrations and HTTP threads, which have limits.
 //!
 //! One thread serves each client, but other threads must list it (CLIENT LIST, INFO), wake it, push
-//! messages to it or close it. So each client has a shared [`ConnectedClient`], with the state that
-//! it publishes and a handle to whatever serves it: a thread of its own, an event loop, or a task
-//! of an external front end.
+//! messages to it, hand it the results of background work, or close it. So each client has a shared
+//! [`ConnectedClient`], with the state that it publishes and a handle to whatever serves it: a
+//! thread of its own, an event loop, or a task of a front end outside of this crate.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
@@ -65,13 +66,14 @@ pub struct Clients {
     pub refused_for_memory: AtomicU64,
     /// CLIENT PAUSE.
     pub pause: Pause,
-    /// The number of batches of strong writes since the start.
+    /// The number of batches of strong (linearizable) writes since the start.
     pub writes: AtomicU64,
     /// The number of batches of strong reads since the start.
     pub reads: AtomicU64,
-    /// The number of batches of eventual writes since the start.
+    /// The number of batches of eventual writes since the start. The node stamps such a write with
+    /// a version, and answers before it is in the log.
     pub stamps: AtomicU64,
-    /// The number of batches of eventual reads since the start.
+    /// The number of batches of eventual reads, which need no quorum, since the start.
     pub local_reads: AtomicU64,
 }
 
@@ -196,9 +198,9 @@ pub struct ConnectedClient {
     pub closes_itself: AtomicBool,
     /// True while CLIENT PAUSE holds the client back.
     pub is_paused: AtomicBool,
-    /// The results of the client's script jobs, in order, until the connection takes them.
+    /// The results of the client's Lua scripts, in order, until the connection takes them.
     pub job_ends: Mutex<VecDeque<JobEnd>>,
-    /// The result of the client's search job, until the connection takes it.
+    /// The result of the client's search query, until the connection takes it.
     pub search_end: Mutex<Option<Box<SearchEnd>>>,
     /// Whether the client is blocked.
     pub blocked: Mutex<Blocked>,
@@ -214,8 +216,8 @@ pub struct ConnectedClient {
     pub has_lost_redirect: AtomicBool,
     /// The local address and the file descriptor of the socket.
     local: OnceLock<(Box<str>, i32)>,
-    /// With `cancel-on-close`: a duplicate of the socket, on which any thread can check for a
-    /// hang-up.
+    /// If the client has asked that closing its connection cancels its commands
+    /// (`cancel-on-close`): a duplicate of the socket, on which any thread can check for a hang-up.
     watched_socket: Mutex<Option<mio::net::TcpStream>>,
 }
 

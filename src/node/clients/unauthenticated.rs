@@ -32,7 +32,8 @@ pub const TOO_MANY_CLIENTS: &[u8] = b"-ERR max number of clients reached\r\n";
 pub struct UnauthenticatedConnections {
     table: Arc<Mutex<PendingLogins>>,
     max: usize,
-    /// True if clients may use the node as a sentinel without AUTH.
+    /// True if clients may ask the node for the leader's address, as they ask Redis Sentinel,
+    /// without AUTH.
     has_open_discovery: bool,
     /// The number of connections closed since the start, for being too many or too slow.
     pub closed: AtomicU64,

@@ -1,6 +1,11 @@
 //! Wakes the clients that wait for an event of this node, without polling and without lost
-//! wake-ups. The thread that causes the event wakes them. A "turn" below is one step of the Raft
-//! core, by whichever thread holds its lock.
+//! wake-ups. The thread that causes the event wakes them. This file also counts the *permits* that
+//! limit how many long-running commands are proposed at a time.
+//!
+//! A "turn" below is one step of the node's Raft state machine (its *core*), by whichever thread
+//! holds its lock. CHANGES reads the feed of recent writes, and MEMBER changes the membership. A
+//! *loading* node has not yet applied its log up to the *index to load*. The *level* is the feature
+//! level: the newest format that all members understand.
 //!
 //! | event | who waits | who wakes |
 //! |---|---|---|
@@ -137,7 +142,8 @@ impl Waits {
         self.want_replicas.load(Ordering::Relaxed)
     }
 
-    /// Wakes the clients whose writes are held by enough other nodes.
+    /// Wakes the clients whose writes are held by enough other nodes. `held[n]` is the latest log
+    /// index that `n` other nodes hold, and `held[0]` the latest on the disk of this node.
     pub fn replicated(&self, held: &[Index]) {
         let mut replicas = self.replicas.lock();
         let woken = replicas.reached(held);

@@ -1,5 +1,6 @@
-//! Parses and checks the addresses on a command line: those of the other members, and the address
-//! that a node advertises. One node listed twice would count twice for a majority.
+//! Parses and checks the addresses on a command line: those of the other members, those that a node
+//! advertises to clients, and that of a server which a tool calls. It also checks the list of
+//! members as a whole, because one node listed twice would count twice for a majority.
 //!
 //! No name is resolved here, because a start must not wait for a name server. If two names lead to
 //! one node, the peer handshake notices: there each node states its id.
@@ -162,8 +163,8 @@ pub(super) fn endpoints(
     })
 }
 
-/// The most members: an eventual write's version names its node in one byte, of which one value is
-/// reserved.
+/// The most members. The version of a write in eventual-consistency mode names its node in one
+/// byte, of which one value is reserved.
 const MEMBERS_MAX: usize = 255;
 
 /// Checks that every member has an id and an address of its own, and that no peer is this node. The

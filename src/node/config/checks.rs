@@ -50,6 +50,7 @@ fn check_only_loopback(args: &NodeArgs) -> Result<(), String> {
     }
 }
 
+/// `--join` asks a running cluster to add this node. A standby is a member that never votes.
 fn check_join(args: &NodeArgs) -> Result<(), &'static str> {
     match args.join {
         Some(_) if !args.place.peers.is_empty() => {
@@ -78,6 +79,7 @@ fn check_sentinel_port(args: &NodeArgs) -> Result<(), &'static str> {
 }
 
 fn check_numbers(args: &NodeArgs, problems: &mut Problems) {
+    // `--feature-level` caps the formats that the node uses, so that a downgrade stays possible.
     let level_max = args.feature_level.map_or(Level::NEWEST, Level);
     if !(Level::FIRST..=Level::NEWEST).contains(&level_max) {
         let (first, newest) = (Level::FIRST, Level::NEWEST);
@@ -95,6 +97,8 @@ fn check_numbers(args: &NodeArgs, problems: &mut Problems) {
     }
 }
 
+/// A node without TCP, or one that accepts no peers, must name no other node. `--extend` names a
+/// cluster to which this node adds a new Raft group.
 fn check_single(args: &NodeArgs) -> Result<(), &'static str> {
     let has_others = !args.place.peers.is_empty() || args.join.is_some() || args.extend.is_some();
     match (args.further.tcp, args.further.accept_peers) {

@@ -1,6 +1,7 @@
-//! Lets CONFIG SET take the directives of redis.conf. Scripts and operators also send the lines of
-//! their redis.conf through that command. So a directive that the file accepts without an effect is
-//! accepted here too, by the same rules (`directives.rs`).
+//! Lets CONFIG SET take the directives of redis.conf that are not settings of a node. Scripts and
+//! operators also send the lines of their redis.conf through that command. So the rules of the file
+//! (`directives.rs`) hold here too: a directive is mapped to the node's own setting, accepted
+//! without an effect, or refused with advice.
 
 use nodesync_protocol::{Parameters, parse_bytes};
 
@@ -15,7 +16,8 @@ const VALUE_LEN_MAX: usize = 256;
 /// Translates a directive into a setting and its value. `None` for an unknown name. This is the
 /// node's [`DirectiveParser`](nodesync_protocol::DirectiveParser).
 pub fn parse_directive(name: &str, value: &str) -> Option<Result<(&'static str, String), String>> {
-    // Leave out the fixed parameters: `replicaof no one` must not seem to have ended a link.
+    // Leave out the parameters whose values are fixed: `replicaof no one` must not seem to have
+    // ended a replication link.
     let name = names().find(|known| *known == name && Parameters::fixed(name).is_none())?;
     Some(match rule(name)? {
         DirectiveRule::Flag(flag) => Ok((flag, value.into())),

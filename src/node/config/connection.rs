@@ -14,8 +14,9 @@ use super::access::AccessArgs;
 use super::address::PeerAddress;
 use super::heading;
 
-/// The variable for `--node`. It is not declared to clap, which would count it as a typed flag:
-/// that flag conflicts with `--spawn` and adds to a positional node.
+/// The variable for `--node`. It is not declared to clap, which would count it as a typed flag.
+/// That flag conflicts with `--spawn`, by which a tool starts its own cluster, and adds to a
+/// positional node.
 const VARIABLE: &str = "NODESYNC_NODE";
 
 /// The host of a node that is named by its port alone.

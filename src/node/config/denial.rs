@@ -1,5 +1,5 @@
 //! Classifies why a node has denied a command-line tool access, so that the tool can name the flag
-//! that helps.
+//! that helps. [`CallError`] is the tools' error for any failed call, and appends that remedy.
 //!
 //! An error is classified where it arrives, by its type or by the code of the reply. A finished
 //! message is never searched: it may quote a key, a path or a command with any text.

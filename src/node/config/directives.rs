@@ -4,9 +4,11 @@
 //! flag, be skipped as unnecessary, or be refused with advice. None may be dropped silently.
 //!
 //! A directive that a node has as a flag, with the same name and meaning, needs no row. Neither
-//! does a directive that the tables of CONFIG SET have. A directive that can restrict access or
-//! load data must never be [`DirectiveRule::Unnecessary`].
+//! does a directive that the tables of CONFIG SET (`Parameters`) have. A directive that can
+//! restrict access or load data must never be [`DirectiveRule::Unnecessary`].
 //! `tests/processes/compatibility/redis_conf` asks the real servers for their directives.
+//!
+//! The same rules serve CONFIG SET, and the hints for a Redis name in a TOML file or a variable.
 
 use nodesync_protocol::Parameters;
 

@@ -2,6 +2,9 @@
 //!
 //! A misspelt variable would otherwise have no visible effect. For example, a container with a typo
 //! in `NODESYNC_PEERS` would found a cluster of its own.
+//!
+//! This file also names the internal variables by which a process passes state to a node that it
+//! starts: a daemon, a restart, or a node of the local cluster of `nodesync up`.
 
 use std::ffi::OsString;
 

@@ -8,7 +8,9 @@
 //! ```
 //!
 //! The settings become words of a command line, so that one parser checks all values and reports
-//! all mistakes. The command line wins over the environment, and both win over the file.
+//! all mistakes. The command line wins over the environment, and both win over the file. The reader
+//! of a redis.conf (`redis/`) shares that rule ([`is_overruled`]) and the result type,
+//! [`Completed`].
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsString;

@@ -1,10 +1,11 @@
-//! Variables that begin with `NODESYNC_` but are not settings. Kubernetes and the test suite set
-//! them, and a node must neither warn about them nor mistake them for its own.
+//! Variables that begin with `NODESYNC_` but are not settings, and about which a node must not
+//! warn. Kubernetes sets some for its services, and a node must not mistake those for its own. The
+//! test suite sets one that a node obeys, to exercise the reading of values from disk.
 
 /// With the value `always`, a node keeps no value in memory that is also on its disk.
 pub const TIERING: &str = "NODESYNC_TIERING";
 
-/// True if a test has asked for a node whose values are all cold.
+/// True if a test has asked for a node whose values are all cold: on disk, and not in memory.
 pub fn forces_cold() -> bool {
     std::env::var_os(TIERING).is_some_and(|value| value == "always")
 }

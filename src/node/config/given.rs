@@ -1,5 +1,8 @@
 //! The settings as the operator has written them, with their origins. A running node keeps them to
 //! notice when a file is edited or a running value differs. `sources.rs` collects them.
+//!
+//! The data files of a Redis that the node replaces are listed too, so that the start can notice
+//! data that it would not load.
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;

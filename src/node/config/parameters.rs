@@ -1,4 +1,5 @@
-//! The settings of CONFIG SET as flags, and so also as variables and as keys of the file.
+//! Gives each setting of CONFIG SET that has no flag of its own a hidden flag, and so also an
+//! environment variable and a key in the TOML file.
 //!
 //! The flags are made from the table of CONFIG SET, and a starting node applies their values with
 //! the code of that command. So a new row of the table can be made permanent without further code.

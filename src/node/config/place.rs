@@ -3,6 +3,8 @@
 //! Both can be positional arguments, as in `nodesync 5000 node2:5000 node3:5000`. They are also
 //! settings like all others, with a flag, a variable and a key in the file: `--port`,
 //! `NODESYNC_PORT`, `port`. Clap's derive cannot express that, so this file implements its traits.
+//! For the same reason the text of any setting must be read through [`values`], which knows both
+//! forms.
 
 use std::num::IntErrorKind;
 use std::str::FromStr;

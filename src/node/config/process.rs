@@ -1,5 +1,6 @@
 //! The flags for running without a service manager, under Redis's names: log file, pidfile and
-//! daemon. Also `--preload`, which the program handles before the node starts.
+//! daemon. Also `--preload`, which fills a new data directory from Redis's files: before the real
+//! node starts, the program runs a private node on that directory, and imports the data through it.
 
 use std::ffi::OsString;
 use std::path::Path;

@@ -1,5 +1,5 @@
-//! The flags with which a node logs in at the server that it follows with REPLICAOF, its *source*.
-//! They have Redis's names.
+//! With REPLICAOF, a whole cluster becomes the replica of another server, its *source*, and the
+//! leader keeps the link. These are the flags with which it logs in there. They have Redis's names.
 
 use std::fmt;
 use std::path::PathBuf;

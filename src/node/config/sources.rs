@@ -21,7 +21,8 @@ fn parser() -> Command {
 }
 
 impl GivenSettings {
-    /// The settings of a command line, which has been `completed`. `None` if it has a mistake.
+    /// The settings of the command line `words`. `completed` is that line with the settings of its
+    /// files added. `None` if it has a mistake.
     pub fn new(
         words: &[OsString],
         is_redis_server: bool,

@@ -1,5 +1,7 @@
 //! The table of a node's settings. Each row declares a flag with its help text, its variable, its
-//! default, its check and its field in [`Config`]. `table_macro.rs` describes the form of a row.
+//! default, its check and its field in [`Config`]. `table_macro.rs` describes the form of a row. A
+//! row marked `Uniform` must be equal on all members, and the Raft log holds the value of a row
+//! marked `Cluster`. *Eventual* writes are answered by one node, and enter the log later.
 //!
 //! **A new setting is one row in [`FurtherArgs`].** A further field of [`NodeArgs`] or [`Config`]
 //! could break a program that uses the crate. A setting of CONFIG SET is one row in the table of
@@ -472,12 +474,12 @@ pub struct Config(args, problems) {
     peers: Vec<PeerAddress> = args.place.peers;
     /// A member that adds this node to its cluster, if its directory is new.
     join: Option<PeerAddress> = args.join;
-    /// True if the node joins as a standby.
+    /// True if the node joins as a standby, a member that never votes.
     joins_as_standby: bool = args.placement.standby == Switch::Yes;
     /// The node's availability zone at the start.
     zone: Option<String> = args.placement.availability_zone.filter(|zone| !zone.is_empty());
-    /// A node of the cluster that this node's group joins, unless the group is a part of it
-    /// already.
+    /// A node of the cluster that this node's Raft group joins as a new shard, unless the group is
+    /// a part of it already.
     extend: Option<PeerAddress> = args.extend;
     /// The data directory.
     dir: PathBuf = args.dir.unwrap_or_else(|| Path::new(DATA_DIRS).join(port.to_string()));

@@ -17,9 +17,10 @@
 pub enum Scope {
     /// Each node has its own value.
     Node,
-    /// Each node has its own value, and the members of a group must agree.
+    /// Each node has its own value, and the members of a Raft group must agree.
     Uniform,
-    /// The log holds the value. A node's setting replaces it only after an edit.
+    /// The Raft log holds one value for the cluster. A node's setting replaces it only after the
+    /// operator has edited that setting.
     Cluster,
 }
 

@@ -17,6 +17,7 @@ pub trait Unit<Flag, Value> {
     fn text(value: &Value) -> String;
 }
 
+/// Declares each unit. A row has the form `(flag type => value type) convert, show;`.
 macro_rules! units {
     ($($unit:ident {
         $($(impl<$generic:ident>)? ($flag:ty => $value:ty) $convert:expr, $show:expr;)*
@@ -64,7 +65,8 @@ units! {
         (Option<PolicyChange> => Option<PolicyChange>)
             Option::clone, |change| EvictionPolicies::of(change.as_ref()).to_string();
     }
-    // The other words of each line are secret.
+    // For `--rename-command`: CONFIG GET shows the renamed commands, but not their new names, which
+    // are secret.
     FirstWords { (Vec<String> => Vec<String>) Vec::clone, |lines| first_words(lines); }
 }
 

@@ -1,4 +1,6 @@
-//! The flags that declare ACL users: Redis's `aclfile`, or the rules themselves.
+//! The flags that declare ACL users: Redis's `aclfile`, or the rules themselves. Users are
+//! replicated state, so a starting node proposes these to its cluster
+//! (`lifecycle/declared_users.rs`).
 
 use std::fmt;
 use std::path::PathBuf;

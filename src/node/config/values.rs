@@ -1,4 +1,5 @@
 //! The types and parsers of flag values: sizes, times, addresses and choices, as people write them.
+//! Also [`BackupPlan`], which combines the three flags of scheduled backups.
 
 use std::fmt;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};

@@ -1,5 +1,5 @@
-//! Warns about values that are valid but most likely not what the operator means, such as a time or
-//! size without its unit.
+//! Warns about values that are valid but most likely not what the operator means: a time or size
+//! without its unit, a `--maxdisk` below `--maxmemory`, or a blank at an end of a secret.
 
 use clap::{Arg, CommandFactory};
 use nodesync_base::types::units::split_unit;

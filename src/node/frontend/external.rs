@@ -4,6 +4,9 @@
 //! The caller feeds bytes into an [`ExternalClient`], steps it, and writes its output. The
 //! benchmark `threads_vs_async` uses this to serve clients from the tasks of an async runtime. Such
 //! a client is not woken for pub/sub messages, and its memory has no limit.
+//!
+//! Commands that need consensus become requests to the *core*, the node's Raft state machine. A
+//! client submits them itself, or through a *batcher*, a task that joins those of all clients.
 
 mod batcher;
 mod inbox_client;
@@ -71,7 +74,7 @@ pub struct ExternalClient {
     client: Arc<ConnectedClient>,
     connection: Connection,
     mailbox: Arc<ClientMailbox>,
-    /// The ticket of the latest request.
+    /// The number of the latest request. Its answer carries the same number.
     ticket: Ticket,
     open: Option<OpenRequest>,
 }
@@ -149,7 +152,8 @@ impl ExternalClient {
                 }
                 Next::Flush | Next::Yield => return ExternalNext::Yield,
                 Next::Close => return ExternalNext::Close,
-                // No load of the benchmark sends a wrong password, or an ambiguous first request.
+                // The benchmark sends no wrong password (`Delay`), and no ambiguous first request
+                // (`ReadFor`).
                 Next::Delay(_) | Next::ReadFor(_) => {}
                 Next::Wait(until) => {
                     self.shared.scripts.call();

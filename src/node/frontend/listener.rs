@@ -1,8 +1,11 @@
-//! The listener thread: accepts connections and gives them to a front end, an event loop or a
+//! Binds a node's TCP sockets, and runs the listener thread of each. That thread accepts
+//! connections and gives them to a *front end*, the code that serves them: an event loop or a
 //! thread.
 //!
-//! All connections pass through this thread, so it never reads and never waits for a client. A
-//! connection beyond the limit gets one error line and is closed.
+//! All connections of a socket pass through its thread, so it never reads and never waits for a
+//! client. A connection beyond the limit is closed, after one error line unless it may expect TLS.
+//! The limit is `RESERVED` above `--maxclients`, because only the first byte tells a peer from a
+//! client.
 
 use std::io::{self, ErrorKind, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};

@@ -2,7 +2,11 @@
 //!
 //! An event loop never blocks, so it must remember for each socket where to continue: the socket's
 //! [`SocketStage`] of life, and for a client the event that it [`Awaits`]. A client that is blocked
-//! on keys is *parked* in a smaller form, because thousands may wait for a long time.
+//! on keys (BLPOP) is *parked* in a smaller form, because thousands may wait for a long time.
+//!
+//! This file also writes a client's output, and decides when its socket may be read, when it times
+//! out, and when a client that reads no replies is *stuck*. A *turn* is one iteration of the loop.
+//! A *run* is a batch of a client's commands that needs one answer from Raft.
 
 use std::io::{self, ErrorKind, Write};
 use std::mem;
@@ -74,6 +78,7 @@ pub enum SocketStage {
 pub struct SocketClient {
     pub client: Arc<ConnectedClient>,
     pub connection: Connection,
+    /// The client's share of the node's client memory.
     pub charge: ClientReservation,
     pub awaits: Awaits,
     /// How the loop treats replies that the client does not read.
@@ -366,8 +371,8 @@ impl SocketClient {
             .take(|push| connection.output().len() < PUSHED_BYTES && connection.push(push));
     }
 
-    /// True if push messages must be written before the client waits. While a reader thread works
-    /// for the client, the messages may have to follow the reply.
+    /// True if push messages must be written before the client waits. While a background thread
+    /// reads for the client's next reply, the messages may have to follow that reply.
     pub fn must_push(&self) -> bool {
         self.client.pushes.are_waiting() && !self.connection.awaits_reader()
     }

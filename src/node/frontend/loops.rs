@@ -2,9 +2,11 @@
 //! one of them.
 //!
 //! A loop sleeps until clients have sent bytes or answers have come. Then it takes a *turn*: it
-//! reads from all clients that are ready, submits their requests to the Raft core in one batch, and
-//! writes the replies. The *coalescer* (`service/batching/coalescer.rs`) makes that batch, together
-//! with the requests of the other loops. A loop is woken once, however many answers come.
+//! reads from all clients that are ready, submits their requests to the *core* (the node's Raft
+//! state machine) in one batch, and writes the replies. The *coalescer*
+//! (`service/batching/coalescer.rs`) makes that batch, together with the requests of the other
+//! loops. A loop is woken once, however many answers come. A connection's *key* is its index in the
+//! loop.
 //!
 //! A turn goes in phases, for a few dozen clients at a time: read from all, run the commands of
 //! all, write to all. The kernel's code for a socket call is long, so commands that run between two
@@ -54,8 +56,8 @@ const WAKER: Token = Token(usize::MAX);
 /// The most events that one call takes from the system.
 const EVENTS: usize = 256;
 
-/// From this many ready clients on, eventual reads wait for the next turn, which prefetches their
-/// keys.
+/// From this many ready clients on, eventual reads (those that need no quorum) wait for the next
+/// turn, which prefetches their keys.
 const CROWD: usize = 8;
 
 /// The most clients of one phase. The first client's reply waits for the commands of all others.
@@ -87,6 +89,7 @@ impl PollLoop {
 
     /// Serves clients until the node stops.
     pub fn run(self, shared: &Arc<Shared>) {
+        // All clients of the loop would wait for a value that this thread read from disk.
         let _rule = cold::forbid_reads();
         let PollLoop { mut poll, mailbox } = self;
         let number = shared.coalescer.lock().add_loop(Arc::clone(&mailbox) as Arc<dyn Inbox>);
@@ -120,6 +123,7 @@ impl PollLoop {
             events.iter().for_each(|event| serving.note(event));
             serving.check_watched();
             serving.serve(poll.registry());
+            // Wake the threads for the Lua scripts and background reads of this turn, once for all.
             shared.scripts.call();
             shared.readers.call();
         }
@@ -262,7 +266,7 @@ impl ServingLoop<'_> {
         }
     }
 
-    /// Wakes a client for push messages, the result of a job, or the event that it waits for.
+    /// Wakes a client for push messages, the result of a script, or the event that it waits for.
     fn tell(&mut self, key: usize, id: u64) {
         let Some(socket) = self.sockets.get_mut(key) else { return };
         socket.unpark_if(id, &self.shared.clients);
@@ -275,7 +279,7 @@ impl ServingLoop<'_> {
                 }
                 self.resume_in_phase(key);
             }
-            // The results of the client's jobs count as its memory while it does not read.
+            // The results of the client's scripts count as its memory while it does not read.
             Awaits::Writable { .. } => {
                 let (shared, turn) = (self.shared, self.turn);
                 client.connection.take_job_ends(&ClientView {
@@ -353,6 +357,7 @@ impl ServingLoop<'_> {
         self.served = ready;
         self.run_filled();
         self.shared.core.cancel_overdue(&self.shared.coalescer, self.turn.now);
+        // Poll again before submitting, as long as each poll brings more clients into the batch.
         if self.due_clients().is_none_or(|clients| self.gathering.goes_on(clients)) {
             return;
         }

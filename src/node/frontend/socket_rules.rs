@@ -1,8 +1,9 @@
 //! The handling of a connection that both front ends, event loops and threads, have in common.
 //!
 //! Clients, peers and browsers all use one port, with or without TLS. So [`caller`] peeks at the
-//! first bytes to tell them apart. Peers and browsers then get a thread of the pool. This file also
-//! has the time-outs for slow clients, and the clean-up when a client leaves.
+//! first bytes to tell them apart, and refuses a client that breaks the rules for TLS. Peers and
+//! browsers then get a thread of the pool, as do connections to a separate `--http` address. This
+//! file also has the time-outs for slow clients, and the clean-up when a client leaves.
 
 use std::io::{self, ErrorKind, Read, Write};
 use std::net::{SocketAddr, TcpStream};
@@ -276,7 +277,8 @@ fn is_http(bytes: &[u8]) -> bool {
         && (line.ends_with(b" HTTP/1.1") || line.ends_with(b" HTTP/1.0"))
 }
 
-/// Removes a client that has left from the registry, and ends its subscriptions.
+/// Removes a client that has left from the registry, and ends its subscriptions, its key tracking
+/// and its wait.
 pub fn leave(shared: &Shared, client: &Arc<ConnectedClient>, connection: &mut Connection) {
     connection.leave(&ClientView { shared, client, turn: TurnTime::begin(shared) });
     let listening = connection.unsubscribe_all_change();

@@ -1,5 +1,6 @@
 //! `--io threads`: one blocking thread of the pool serves one client. It reads, runs the client's
-//! commands, waits for the answer of the Raft core, and writes the replies.
+//! commands, waits for the answer of the *core* (the node's Raft state machine), and writes the
+//! replies. If the first bytes show a peer or a browser, the thread serves that instead.
 //!
 //! A blocking thread can wait for only one thing. So a client moves to an event loop when it needs
 //! more:
@@ -8,8 +9,8 @@
 //! - It has taken no byte of its replies for [`STUCK_AFTER`]. It may want to send a whole pipeline
 //!   before it reads, and a thread that sleeps in `write` cannot read.
 //! - It blocks on keys, perhaps for ever. A sleeping thread would not see that it has left.
-//! - It sends more requests while one is in flight. A thread cannot wait for an answer and for
-//!   bytes at once.
+//! - It *overlaps* its requests: it sends more while one is in flight. A thread cannot wait for an
+//!   answer and for bytes at once.
 
 use std::io::{self, ErrorKind, Read, Write};
 use std::net::{SocketAddr, TcpStream};
@@ -358,7 +359,7 @@ impl ClientThread<'_> {
     }
 
     /// True if the client may move to an event loop for further requests. A client with a read turn
-    /// stays: the move would end that turn early.
+    /// (the right to send a long request while memory is tight) stays: the move would end it early.
     fn may_overlap(&self) -> bool {
         self.connection.wants_input() && !self.charge.takes_turn()
     }

@@ -11,7 +11,7 @@ use crate::config::{DATA_DIRS, NodeArgs};
 pub const FLAGS: [(&str, &str); 3] =
     [("port", "6379"), ("cluster-enabled", "no"), ("log-date", "yes")];
 
-/// Redis's default for `bind`.
+/// Redis's default for `bind`. The `-` marks an address that the machine may lack.
 pub const ALL_ADDRESSES: [(&str, &str); 2] = [("bind", "0.0.0.0"), ("bind-also", "-::")];
 
 /// True if Redis would serve other machines. Its protected mode refuses them without a password.

@@ -1,6 +1,6 @@
-//! Detects the container image that replaces Redis's, and password variables that it ignores. A
-//! user who comes from another image may believe that such a variable protects the node, so the
-//! node warns about it.
+//! Detects whether the node runs in NodeSync's drop-in container image for Redis. It also finds the
+//! variables from which other Redis images take a password. A node ignores those, but the user may
+//! believe that they protect it, so its health report warns about them.
 
 use std::env::var_os;
 

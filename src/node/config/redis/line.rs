@@ -3,6 +3,9 @@
 //! In order of precedence these are flags, variables, the TOML file, the translated redis.conf, and
 //! Redis's defaults. Clap stops at its first mistake. So each refused word is reported and removed,
 //! until the line parses and the operator has all problems at once.
+//!
+//! The builder also adds the flags that load and save Redis's data files, and checks the whole: for
+//! missing directories, and for ACL users on a node that any host could join as a peer.
 
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
@@ -226,7 +229,8 @@ impl CommandLineBuilder {
         self.completed.notes.push(note);
     }
 
-    /// Adds the data that Redis would load, and the file that it would save.
+    /// Adds the data that Redis would load, and the file that it would save. `stands_in` is true if
+    /// the node was started like Redis: with a redis.conf, or as `redis-server`.
     pub fn add_data(&mut self, translation: &Translation<'_>, stands_in: bool) {
         let args = self.args();
         // A volume that Redis has used often becomes the node's directory.

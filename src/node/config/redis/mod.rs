@@ -61,7 +61,8 @@ pub fn complete_redis<T>(
     check_start: StartCheck<T>,
 ) -> Result<Completed, String> {
     let first = words.first().map(|word| word.to_string_lossy()).unwrap_or_default();
-    // The tools start nodes by their own program, whatever its name, and with the port first.
+    // NodeSync's tools start nodes by running their own executable, which may be named
+    // `redis-server`. They put the port first, which Redis never has.
     let is_redis_server = is_redis_server && first.parse::<u16>().is_err();
     let has_file = names_file(&first, is_redis_server);
     let stands_in = is_redis_server || has_file || first == "-";

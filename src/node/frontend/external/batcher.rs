@@ -1,8 +1,10 @@
 //! Batches the requests of all clients of an external front end, such as an async runtime.
 //!
-//! One request to the Raft core for many clients is much cheaper than one each. The node's event
-//! loops share a *coalescer* for that. The batcher is one task that acts as a further loop towards
-//! the coalescer, with the same commit delay and the same [`Gathering`].
+//! One request to the core (the node's Raft state machine) for many clients is much cheaper than
+//! one each. The node's event loops share a *coalescer* for that. The batcher is one task that acts
+//! as a further loop towards the coalescer. Like a loop, it delays a submission while further
+//! clients keep sending ([`Gathering`]), and splits each answer among the clients. A *ticket* is
+//! the number that pairs an answer with its request.
 
 use std::mem;
 use std::sync::Arc;

@@ -2,8 +2,9 @@
 //! socket, for a front end outside of this crate.
 //!
 //! The caller feeds in bytes, calls `step`, and takes the output. It also receives the answers of
-//! the Raft core in an inbox and watches their deadlines, so this client needs no waker. This is
-//! the interface that releases up to 0.3.0 have offered.
+//! the core (the node's Raft state machine) in an inbox and watches their deadlines, so this client
+//! needs no waker. A *ticket* is the number that pairs an answer with its request. This is the
+//! interface that releases up to 0.3.0 have offered.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -86,6 +87,8 @@ impl InboxClient {
                 Next::Yield => {}
                 // The caller has no timer either, to delay a client after a wrong password.
                 Next::Delay(_) | Next::ReadFor(_) => {}
+                // The caller cannot be woken, so poll. Wake the thread that runs Lua scripts
+                // meanwhile.
                 Next::Wait(_) | Next::WaitWhileOpen(_) => self.shared.scripts.call(),
                 Next::Ask(request) => {
                     self.ticket += 1;

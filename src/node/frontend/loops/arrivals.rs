@@ -3,7 +3,8 @@
 //!
 //! The first bytes tell a client from a peer or a browser. The loop keeps a client, and gives the
 //! others to a blocking thread of the pool. Until a connection has authenticated, it is registered
-//! as unauthenticated, and may be closed to free its slot.
+//! as unauthenticated, and may be closed to free its slot among `--maxclients`. A *key* is a
+//! connection's index in the loop.
 
 use std::io::ErrorKind;
 use std::net::IpAddr;
@@ -40,6 +41,7 @@ impl ServingLoop<'_> {
     /// Adds a new connection.
     pub(super) fn take(&mut self, registry: &Registry, new_socket: NewSocket) {
         let NewSocket { stream, tls, address, counted } = new_socket;
+        // Beyond `--maxclients` the slots are for peers, so a silent connection must not keep one.
         let is_crowded = is_crowded(self.shared);
         let until = is_crowded.then(|| Instant::now() + FIRST_BYTE_TIMEOUT);
         let mut stream = TcpStream::from_std(stream);
@@ -58,7 +60,8 @@ impl ServingLoop<'_> {
         }
     }
 
-    /// Adds a client that moves here from its own thread.
+    /// Adds a client that moves here from its own thread (`--io threads`), because it needs more
+    /// than blocking I/O can do, such as push messages.
     pub(super) fn adopt(&mut self, registry: &Registry, moved: MovedClient) {
         let MovedClient { new_socket, id, connection, held, is_unauthenticated, request } = moved;
         let client = self.shared.clients.get(id).expect("only its front end removes a client");

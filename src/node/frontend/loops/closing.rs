@@ -1,5 +1,5 @@
-//! How an event loop closes a connection: after its last reply, to free its memory or its slot, or
-//! at a deadline.
+//! How an event loop closes a connection: after its last reply, to free its memory or its slot
+//! among `--maxclients`, or at a deadline. A *key* is a connection's index in the loop.
 //!
 //! Closing a socket with unread input resets the connection, and the client loses its last replies.
 //! So where there is time, the loop *lingers*: it ends its own direction, and discards input for a
@@ -70,7 +70,8 @@ impl ServingLoop<'_> {
         }
     }
 
-    /// Closes the clients of this loop that were chosen to free memory.
+    /// Closes the clients of this loop that were marked for closing, for example for their memory
+    /// or by CLIENT KILL.
     pub(super) fn close_evicted(&mut self, evicted: Vec<(usize, u64)>) {
         for (key, id) in evicted {
             let Some(socket) = self.sockets.get_mut(key) else { continue };
@@ -81,7 +82,8 @@ impl ServingLoop<'_> {
                 continue;
             }
             if client.requests > 0 && matches!(client.awaits, Awaits::Answer | Awaits::Runs) {
-                // The client is closed only in `complete`, but its memory counts as free already.
+                // A request is in flight, so the client is closed only when `complete` gets the
+                // answer. But its memory counts as free already.
                 client.connection.drop_input();
             } else {
                 self.remove(key);

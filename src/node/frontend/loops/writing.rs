@@ -1,5 +1,6 @@
 //! How an event loop writes its clients' replies, without blocking and without letting one client
-//! take a whole turn.
+//! take a whole *turn*, one iteration of the loop. A *run* is a batch of a client's commands that
+//! needs one answer from Raft. *Early* replies are written while later runs are in flight.
 //!
 //! While a client does not read its replies, the loop normally reads no more of its requests. But
 //! some clients send a whole pipeline before they read, and both sides would wait for ever. So if
@@ -40,7 +41,7 @@ impl TurnOutput {
 }
 
 impl ServingLoop<'_> {
-    /// Writes the replies that have waited for this phase.
+    /// Writes the replies that the loop has collected while it ran the commands of several clients.
     pub(super) fn write_answered(&mut self) {
         let mut answered = mem::take(&mut self.answered);
         answered.drain(..).for_each(|(key, then)| self.write_and_resume(key, then));
