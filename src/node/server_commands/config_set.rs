@@ -1,6 +1,7 @@
 //! CONFIG SET changes the settings of a running node. This file checks the changes against the
-//! node's limits, and passes them on to the store, the replica and the clients' limits. It also
-//! derives the default memory limits again when the memory of the process changes.
+//! node's limits, and passes them on to the store, the Raft replica and the clients' limits. It
+//! also applies the settings at the start, and derives the default memory limits again when the
+//! memory limit of the process changes.
 
 use nodesync_protocol::{Changes, Reply, setting};
 use nodesync_raft::replica::Input;
@@ -55,6 +56,9 @@ pub fn kept_maxdisk(stop: &Stop) -> Option<u64> {
 
 /// Applies `maxmemory`, `maxdisk` and `feed-memory` together, if `changes` has any of them. Returns
 /// the refusal, if any.
+///
+/// A `maxdisk` above 0 turns tiering on: values may then live only on disk. `feed-memory` is the
+/// part of `maxmemory` for the change feed, the list of the latest changes of keys.
 fn change_limits(shared: &Shared, changes: &Changes) -> Option<Reply> {
     let Shared { store, core, config, .. } = shared;
     let memory_max = setting::MAXMEMORY.changed(changes);

@@ -31,7 +31,8 @@ pub struct PolicyWatch {
 impl PolicyWatch {
     /// Logs a change of the policies, or the warning if due. The housekeeping thread calls it.
     pub fn look(&mut self, shared: &Shared) {
-        // A node that replays its log passes through old policies.
+        // A node that still replays its log passes through old policies. A new Raft group that has
+        // not entered its cluster yet does not know the cluster's policies.
         if shared.core.awaited().is_some() || shared.is_outside() {
             return;
         }
@@ -43,6 +44,7 @@ impl PolicyWatch {
         let Some(flag) = ignored_flag(shared).filter(|_| !self.has_warned) else { return };
         if self.differs_since.get_or_insert_with(Instant::now).elapsed() >= WARNING_DELAY {
             self.has_warned = true;
+            // The feature level is the version of the formats that all members understand.
             let remedy = if !shared.core.level().rules().has_eviction {
                 "eviction needs feature level 8"
             } else {

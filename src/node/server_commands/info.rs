@@ -2,6 +2,13 @@
 //! This file makes those replies. It uses Redis's field names wherever a client may depend on them,
 //! so the Raft leader appears as a master and the followers as its replicas. Each section of INFO
 //! is one function.
+//!
+//! Terms in the fields:
+//! - *Strong* commands go through Raft. *Eventual* writes need no majority: one node, the
+//!   *stamper*, gives them their versions, and they enter the log later.
+//! - A *standby* is a member that has all data, but never votes or leads.
+//! - The *feature level* is the version of the formats that all members understand.
+//! - The *source* is the Redis server that the cluster follows after REPLICAOF.
 
 pub mod archive;
 pub mod groups;
@@ -186,9 +193,9 @@ pub fn info(shared: &Shared, wanted: &[String], database: Database) -> String {
         ("Keyspace", keyspace),
     ];
     let mut status = shared.core.status();
-    // All sections must agree that the store is behind. The store may catch up between two
-    // sections, and the node would then look ready before a search index of those entries counts as
-    // loading.
+    // `awaited` is the index that the store must apply after a start before the node is ready. All
+    // sections must agree that the store is behind. The store may catch up between two sections,
+    // and the node would then look ready before a search index of those entries counts as loading.
     if shared.store.applied() < status.awaited {
         status.awaited = u64::MAX;
     }
@@ -580,7 +587,8 @@ fn replication(shared: &Shared, status: &Status, out: &mut String) {
 }
 
 /// Appends the Redis replicas that have sent PSYNC. They get no `slave` lines, because clients and
-/// Sentinels would take them for members.
+/// Sentinels would take them for members. `kept_replica` is the address of a Redis server that is
+/// to stay a replica of the cluster.
 fn redis_replica_lines(shared: &Shared, kept_replica: Option<String>, out: &mut String) {
     let now = shared.clock.now();
     let (links, error, full_copies, resumptions) = shared.feed.read_replicas(|replicas| {

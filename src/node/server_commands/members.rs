@@ -1,6 +1,10 @@
 //! MEMBER lists and changes the members of this node's Raft group. A change takes several log
 //! entries and may meet a change of leader, so the client's connection polls [`change_members`],
 //! which requests the next step until the change has taken effect.
+//!
+//! The file also answers MEMBER FOUNDERS and CONFIRMMOVE, and compares the members on the command
+//! line with those in the log. A *learner* is a new member that catches up before it votes. A
+//! *standby* has all data, but never votes.
 
 use nodesync_base::types::{
     Member, MemberChange, MemberRole, NodeId, Rejected, Unchangeable, Value,
@@ -14,7 +18,7 @@ use crate::state::shared::Shared;
 /// Requests the next step of a membership change. Returns the reply once the change is made, or
 /// cannot be made.
 pub fn change_members(shared: &Shared, change: &MemberChange) -> Option<Reply> {
-    // A standby becomes a learner first.
+    // To be promoted, a standby becomes a learner first.
     let step = match *change {
         MemberChange::Add { .. } if shared.config.stays_single() => {
             return Some(Reply::error(format!("ERR {NO_PEERS}")));
@@ -28,7 +32,9 @@ pub fn change_members(shared: &Shared, change: &MemberChange) -> Option<Reply> {
         }
         _ => change,
     };
-    // Read this before planning: the feature level may rise between the two reads.
+    // A new cluster is about to get its feature level (the version of the formats that all members
+    // understand), so a change that needs a level waits. Read this before planning: the level may
+    // rise between the two reads.
     let awaits_level = shared.core.awaits_level();
     match shared.plan_change(step) {
         Err(Unchangeable::NeedsLevel(_)) if awaits_level => None,
@@ -100,7 +106,9 @@ pub fn founders(shared: &Shared) -> Reply {
     Reply::Array([Reply::text(shared.config.cluster.clone())].into_iter().chain(ids).collect())
 }
 
-/// MEMBER CONFIRMMOVE. The threads of the archive and of the backups act on it within a second.
+/// MEMBER CONFIRMMOVE: the operator says that the cluster has moved to new addresses and is no
+/// copy, so it may take over its former archive and backups. Their threads act on it within a
+/// second.
 pub fn confirm_move(shared: &Shared) -> Reply {
     if shared.addresses.confirm_move() {
         log::info!(target: "NodeSync", "An operator has confirmed that this cluster has moved");

@@ -5,8 +5,9 @@
 //! therefore reads each key's version as WATCH does, and logs the deletion as a transaction that
 //! watches the key. A key that has changed stays, and the reply says so.
 //!
-//! A long value that another Raft group owns is not fetched as a whole. The thread relays its DUMP
-//! payload in windows.
+//! In a cluster of several Raft groups (`layout_revision() > 0`), the reads and deletions are
+//! forwarded to the keys' owners. A long value of another group is not fetched as a whole. The
+//! thread relays its DUMP payload in pieces, called *windows*.
 
 mod target;
 
@@ -39,7 +40,7 @@ const MIGRATIONS_MAX: usize = 16;
 /// The most keys that are read, sent and deleted together.
 const BATCH_KEYS_MAX: usize = 256;
 
-/// A batch takes no further key once it has loaded this many bytes of cold values.
+/// A batch takes no further key once it has loaded this many bytes of values from the disk.
 const LOADED_BYTES_MAX: usize = 4 << 20;
 
 /// The number of commands that [`put_reads`] writes for a key.
@@ -212,11 +213,12 @@ impl<'a> RunningMigration<'a> {
         Ok((count, found))
     }
 
-    /// Runs strong reads. Returns the outcomes of a prefix of them, which covers at least one key.
+    /// Runs linearizable reads. Returns the outcomes of a prefix of them, which covers at least one
+    /// key.
     fn read(&self, reads: Bytes) -> Result<Vec<Outcome>, Unserved> {
         let Shared { core, store, .. } = self.shared;
-        // Log the keys' eventual writes first. Otherwise the deletion would beat an acknowledged
-        // eventual write that was never sent.
+        // Log the keys' eventual writes first: those are acknowledged before they are in the Raft
+        // log. Otherwise the deletion would beat an acknowledged write that was never sent.
         let (undrained, newest) = store.overlays().undrained(&reads);
         if !undrained.is_empty() {
             core.admit_merges(newest, undrained.len())?;
@@ -382,6 +384,7 @@ impl<'a> RunningMigration<'a> {
             if let Some(failure) = failure_in(&outcome) {
                 return Err(Reply::of_failure(failure));
             }
+            // EXEC was aborted by its WATCH.
             if !matches!(outcome, Outcome::All(_)) {
                 let name = excerpt(Database::split(key.name).1).replace(['\r', '\n'], " ");
                 self.error.get_or_insert(Reply::error(format!(

@@ -6,7 +6,7 @@
 //! |---|---|
 //! | `info` | INFO, ROLE, NODES, LEADER, MEMORY, the lines of CLIENT LIST, the view of CLUSTER |
 //! | `config_set` | CONFIG SET |
-//! | `eviction` | the eviction policies in the log of this node |
+//! | `eviction` | no command: logs the eviction policies, and warns of an ignored flag |
 //! | `members` | MEMBER |
 //! | `migrate` | MIGRATE |
 //! | `sentinel` | SENTINEL, and its events |
@@ -213,6 +213,7 @@ fn keys_in_slot(shared: &Shared, database: Database, slot: u16, listed: Option<u
 }
 
 /// CLIENT TRACKING: sets the client's options, unless the client to redirect to does not exist.
+/// With `is_ahead`, the former options also hold until `EndFormerTracking`.
 fn track(
     shared: &Shared,
     client: &Arc<ConnectedClient>,

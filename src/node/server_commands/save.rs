@@ -67,6 +67,8 @@ fn finish(shared: &Shared, changes: Result<u64, String>) {
 /// Writes a file with every write that was acknowledged before the command. Returns the store's
 /// count of changes.
 fn write(shared: &Shared, path: &Path) -> io::Result<u64> {
+    // After a linearizable read, the store has all acknowledged writes. But it is incomplete while
+    // a new Raft group has not entered its cluster, and during the full copy of REPLICAOF.
     let deadline = shared.clock.now() + shared.config.request_timeout;
     match shared.core.ask_and_wait(Request::Read, &Arc::default(), deadline) {
         Answer::Unserved(unserved) => return Err(io::Error::other(unserved.to_string())),

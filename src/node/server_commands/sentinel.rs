@@ -35,7 +35,7 @@ pub fn info(shared: &Shared, client: &ConnectedClient, wanted: &[String]) -> Rep
     Reply::Verbatim(sentinel_info(shared, &status, wanted, &master))
 }
 
-/// The group as this client may see it, with the addresses that it can use.
+/// This node's Raft group as this client may see it, with the addresses that it can use.
 fn client_view<'a>(
     shared: &'a Shared,
     client: &ConnectedClient,
@@ -116,7 +116,7 @@ fn announce_master(shared: &Shared) -> Status {
 /// True if a client whose request has found no majority must lose its connection, instead of
 /// getting the error.
 pub fn must_rediscover(shared: &Shared, client: &ConnectedClient, profile: &Profile) -> bool {
-    // The refusal may also come from another group.
+    // Check this node's own majority: the refusal may also come from another Raft group.
     needs_master(shared, client, profile)
         && !shared.core.status().quorum
         && shared.pubsub.announced.lock().watch.may_disconnect()

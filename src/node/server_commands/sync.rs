@@ -6,6 +6,9 @@
 //! client learns before the first byte that some data cannot be written, and never gets a file that
 //! silently lacks it. SAVE instead writes such data in forms that only NodeSync reads, and warns,
 //! because a backup job needs its file.
+//!
+//! In a cluster of several Raft groups, a node has only the hash slots of its own group. It refuses
+//! a reader that expects all slots.
 
 use std::fmt::Display;
 use std::io::{self, Write};
@@ -85,7 +88,7 @@ fn begin(
     earlier: BackupState,
     content: RdbContent,
 ) -> Result<(BackupState, Reply), Reply> {
-    // A new group is empty until it has entered its cluster.
+    // A new Raft group is empty until it has entered its cluster.
     if shared.is_outside() {
         return Err(Reply::Unserved(Rejected::Loading.into()));
     }
@@ -132,7 +135,8 @@ pub enum RdbReader {
 }
 
 impl RdbReader {
-    /// True if this node's group holds all slots that the reader expects.
+    /// True if this node's group holds all slots that the reader expects. `layout`, the table of
+    /// slot owners, is `None` in a cluster of one group.
     fn has_its_slots(self, layout: Option<&Layout>) -> bool {
         let has_enough =
             |layout: &Layout| self == RdbReader::Shard || layout.held().len() == usize::from(SLOTS);

@@ -21,7 +21,7 @@ use crate::state::shared::Shared;
 const RECENT_MILLIS: u64 = 60_000;
 
 /// The longest time that clients wait until an edited `--requirepass` has reached the users. The
-/// group that keeps the users may be down.
+/// Raft group that keeps the users for the whole cluster may be down.
 const PASSWORD_WAIT_MAX: Duration = Duration::from_secs(5);
 
 /// The most new rules of a user that one log line shows.
@@ -81,6 +81,7 @@ type UserEdit<'a> = (&'a [u8], &'a [u8], Option<Vec<&'a [u8]>>);
 fn changes(proposal: &Proposal) -> impl Iterator<Item = UserEdit<'_>> {
     let commands = Command::decode_all(&proposal.commands).map_while(Result::ok);
     let commands = commands.flat_map(|command| match command {
+        // A request that a node of another Raft group has forwarded.
         Command::Foreign(Foreign { commands, .. }) => {
             Command::decode_all(commands).flatten().collect()
         }
@@ -113,7 +114,7 @@ fn describe(rules: &[&[u8]]) -> String {
 }
 
 /// Checks whether the node knows the latest users again: the users that the cluster had when this
-/// node met the leader.
+/// node met the leader. `waits_for_all` is true until the log index of those users is known.
 fn learn(users: &SharedUsers, status: &Status, applied: Index) {
     // Without a majority, the node continues with the users that it knows.
     let has_met = status.leader.is_some() || !status.quorum;
@@ -177,8 +178,9 @@ impl UserWatch {
         if !status.quorum {
             return false;
         }
-        // Only the current state shows whether the password is an edit, and a restored cluster
-        // first has to agree on its feature level.
+        // Only the current state shows whether the password is an edit, so wait for the replay of
+        // the log (`awaited`). A restored cluster first has to agree on its feature level, the
+        // version of the formats that all members understand.
         let lacks_level = shared.config.password.is_some() && shared.core.awaits_level();
         shared.core.awaited().is_some()
             || (lacks_level || shared.awaits_password())

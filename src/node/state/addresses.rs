@@ -2,7 +2,11 @@
 //!
 //! A node must tell clients and peers where to reach it, but `--bind` may be a wildcard. Without
 //! `--advertise`, it therefore learns its own address from the peers that connect. And the member
-//! list may lack the addresses of founders, which only the command line has.
+//! list may lack the addresses of founders (the cluster's first members), which only the command
+//! line has.
+//!
+//! A cluster at new addresses may be a copy, so it leaves its former archive and backups alone.
+//! This file also records the operator's word that the cluster has only moved.
 
 use std::net::IpAddr;
 use std::sync::atomic::{AtomicBool, Ordering};

@@ -1,8 +1,11 @@
-//! Decides whether a new connection may become a client.
+//! Decides whether a new socket may become a client, and creates that client's `Connection`.
 //!
-//! A node has slots for `maxclients` clients, and a few more for its peers, which must always get
-//! in. When the slots are taken, an unauthenticated connection is closed for the new one, or the
-//! new one is refused.
+//! A node has connection slots for `maxclients` clients, and a few more for its peers, which must
+//! always get in. When the slots are taken, an unauthenticated connection is closed for the new
+//! one, or the new one is refused.
+//!
+//! The file also finds the names by which a TLS certificate logs a client in, and records wrong
+//! passwords and failed handshakes.
 
 use std::io::{self, Write};
 use std::net::{IpAddr, SocketAddr};
@@ -27,8 +30,8 @@ impl Shared {
         self.server_info.config.read(setting::MAXCLIENTS) as usize
     }
 
-    /// The number of slots that clients may take now. Links to other groups need descriptors too,
-    /// and their number is not known at the start. Redis also counts its cluster's links as
+    /// The number of slots that clients may take now. Links to other Raft groups need descriptors
+    /// too, and their number is not known at the start. Redis also counts its cluster's links as
     /// clients.
     pub fn client_slots(&self) -> usize {
         self.maxclients().saturating_sub(self.groups.links.load(Ordering::Relaxed)).max(1)

@@ -33,6 +33,8 @@ pub struct ArchiveProgress {
     pub has_unsaved_mark: bool,
     /// The error of the latest upload of entries, if it failed.
     pub error: Option<String>,
+    /// Whether the node leaves the archive alone, because it runs at new addresses and may be a
+    /// copy.
     pub move_status: MoveStatus,
     pub snapshots: SnapshotProgress,
 }
@@ -73,7 +75,7 @@ impl ArchiveProgress {
 
     /// True if the archive has everything needed to restore its latest state.
     pub fn is_restorable(&self) -> bool {
-        // The head shows a gap before the next audit does.
+        // The head shows a gap before the next audit, the check of the stored objects, does.
         let base = self.snapshots.newest.map_or(0, |name| name.index);
         self.snapshots.is_restorable && self.head.is_some_and(|head| head.after <= base)
     }

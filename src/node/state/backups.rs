@@ -17,7 +17,8 @@ pub struct BackupProgress {
     pub error: Option<String>,
     /// The reason why expired backups could not be deleted after the latest backup.
     pub delete_error: Option<String>,
-    /// Whether the node leaves the backups from its former addresses alone.
+    /// Whether the node leaves the backups from its former addresses alone: it may be a copy of the
+    /// node that wrote them.
     pub move_status: MoveStatus,
     /// The space of this node's backups on the volume of its data.
     pub local_bytes: u64,

@@ -40,8 +40,8 @@ impl Boot {
         self.id
     }
 
-    /// The incarnation of the data directory. It stays the same across restarts, and the cluster
-    /// records the node's declarations under it.
+    /// The id of the data directory. It stays the same across restarts, and the cluster records the
+    /// settings of this node's configuration under it.
     pub fn incarnation(&self) -> u64 {
         self.incarnation
     }
@@ -61,8 +61,9 @@ impl Boot {
         &self.trace
     }
 
-    /// Records the cluster's founding and feature level in the data directory. False if the disk
-    /// is full or the directory has vanished: the caller can try again later.
+    /// Records the cluster's founding (its id) and its feature level (the version of the formats in
+    /// use) in the data directory. False if the disk is full or the directory has vanished: the
+    /// caller can try again later.
     ///
     /// # Errors
     /// Any other failure of the write.

@@ -1,4 +1,5 @@
-//! The latest changes of keys, and the Redis replicas that follow them.
+//! The *change feed*, a list in memory of the latest changes of keys, and the Redis replicas
+//! (PSYNC) that follow it.
 //!
 //! The thread `apply` appends to the feed after each entry, while clients and other groups read
 //! pages of it. This file has the locks around the feed, and the rules for turning it on while

@@ -22,6 +22,7 @@ pub struct ConnectionSlots {
 
 impl ConnectionSlots {
     /// `http_waiting_max` is the most HTTP connections that may wait for their request.
+    /// `has_open_discovery` is true if clients may use the node as a Sentinel without AUTH.
     pub fn new(
         limits: ConnectionLimits,
         http_waiting_max: usize,

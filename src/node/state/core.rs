@@ -8,6 +8,13 @@
 //! microsecond and never across I/O. After the unlock, the same thread writes to the peers as much
 //! as their sockets take at once (`links/link.rs`), completes eventual writes and wakes clients.
 //!
+//! After each turn, the values that connections often need are published in atomics. Most other
+//! methods only read one fact from the replica under the lock. Terms:
+//! - A *link* is the connection to a peer. Entries are not queued for it: it *pulls* them from the
+//!   replica when its socket can take more.
+//! - An *eventual* write needs no majority, and enters the log after its reply.
+//! - The *feature level* is the version of the formats that all members understand.
+//!
 //! **A panic under the lock.** The lock does not poison: while the panicking thread unwinds, other
 //! threads may find a half-finished step. `Shell::begin_turn` detects that. The panic stops the
 //! node ([`PanicWatch`](super::threads::PanicWatch)) and its cause is kept, so this state lasts
@@ -92,7 +99,7 @@ pub struct Core {
     disks_refuse_data: AtomicBool,
     /// The cluster's feature level, as of the latest turn.
     level: AtomicU8,
-    /// True while this node takes no eventual writes.
+    /// True while this node is a standby, a member that never votes, and takes no eventual writes.
     is_standby: AtomicBool,
     /// True while a new cluster waits for its first feature level.
     awaits_level: AtomicBool,
@@ -429,7 +436,8 @@ impl Core {
         answer.unwrap_or_else(|| waiter.wait())
     }
 
-    /// Appends `commands` in place of the delegated proposal `id`.
+    /// Appends `commands` in place of the proposal `id`, whose scripts a follower has delegated to
+    /// this leader.
     pub fn finish_delegated(
         &self,
         id: RequestId,
@@ -453,8 +461,9 @@ impl Core {
         self.shell.lock().admit_merges(self.clock.now(), newest, len)
     }
 
-    /// True once this node holds no eventual write and no lock for the frozen `slots`, and will
-    /// take none. Until then, ask again.
+    /// True once this node holds no eventual write and no lock for the hash `slots`, and will take
+    /// none. The entry at `freeze` has frozen them for a move to another group. Until then, ask
+    /// again.
     pub fn drain(&self, freeze: Index, slots: SlotRange) -> bool {
         self.turn(|shell, now| shell.drain(now, freeze, slots))
     }
@@ -494,7 +503,7 @@ impl Core {
     }
 
     /// The committed entries from `first` on: about `bytes_max` of them, but at least one. A node
-    /// with cold values returns an entry only after it has applied it.
+    /// with values that are only on disk returns an entry only after it has applied it.
     pub fn read_committed(
         &self,
         reader: &mut FileLogReader,
@@ -709,7 +718,7 @@ impl Core {
         self.queues.all_links().iter().filter(|link| !link.relay(relayed)).count()
     }
 
-    /// Sends the store's access hints to all peers.
+    /// Sends the store's access hints, by which eviction knows the keys in use, to all peers.
     pub fn send_hints(&self) {
         // A restored cluster has its policies before it has their feature level.
         for batch in self.store.hints.take().iter().filter(|_| self.level().rules().has_eviction) {

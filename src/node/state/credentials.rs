@@ -19,8 +19,9 @@ pub struct NodeCredentials {
     certificates: Certificates,
     peers_use_tls: bool,
     peer_secrets: PeerSecrets,
-    /// Why the credentials in use differ from their files, by the name of the setting. No other
-    /// lock is taken under this one.
+    /// How the credentials in use differ from the settings, by a name for INFO: a changed file is
+    /// unusable, or a former password still authenticates peers. No other lock is taken under this
+    /// one.
     differences: Mutex<BTreeMap<String, String>>,
 }
 
@@ -86,8 +87,8 @@ impl NodeCredentials {
         Tls::dial(self.certificates.client().ok_or_else(missing)?, host)
     }
 
-    /// Records why the files of `setting` are not in use, or with `None` that they are. Returns
-    /// true if the text has changed.
+    /// Records how the credentials in use differ from `setting`, or with `None` that they do not.
+    /// Returns true if the text has changed.
     pub fn set_difference(&self, setting: &str, text: Option<String>) -> bool {
         let mut all = self.differences.lock();
         let former = all.remove(setting);
@@ -95,7 +96,7 @@ impl NodeCredentials {
         former != text
     }
 
-    /// The settings whose files are not in use, each with the reason.
+    /// The settings from which the credentials in use differ, each with the reason.
     pub fn differences(&self) -> BTreeMap<String, String> {
         self.differences.lock().clone()
     }

@@ -2,8 +2,12 @@
 //! and the encryption keys.
 //!
 //! Each node has these in its own configuration, but only the value in the log counts. A node
-//! *declares* its value by proposing it. The [`Declarer`] decides when to do so. This file gives it
-//! the node's values and a view of the cluster.
+//! *declares* its value by proposing it, and the cluster judges whether the value is an edit, which
+//! it adopts, or merely old. The [`Declarer`] decides when to declare.
+//!
+//! This file gives the declarer its two inputs, the node's values and a view of the cluster, and
+//! passes on its answers: whether a declaration is pending, and which keys encrypt backups. It also
+//! lists the settings that a node announces to its peers outside the log.
 
 use std::sync::Arc;
 
@@ -20,7 +24,9 @@ pub const POLICY: &str = "maxmemory-policy";
 /// The name of the public keys among the settings.
 pub const ENCRYPT_TO: &str = "encrypt-to";
 
-/// The settings that a node announces to its peers. A setting that is not given has an empty value.
+/// The settings that a node announces to its peers: those in which all members must agree, whether
+/// it has an eviction policy, and its encryption keys. A setting that is not given has an empty
+/// value.
 pub fn announced(config: &Config) -> Vec<(&'static str, String)> {
     let policy = if config.eviction_policy.is_some() { "given" } else { "" };
     let own = [(POLICY, policy.into()), (ENCRYPT_TO, config.encrypt_to().unwrap_or_default())];
@@ -43,20 +49,26 @@ impl Shared {
     }
 
     /// True if the store has the cluster's present state. False while the node replays or catches
-    /// up, or waits for its cluster or its feature level.
+    /// up, while its new Raft group has not entered the cluster, and while a new cluster waits for
+    /// its feature level (the version of the formats that all members understand).
     pub fn is_current(&self) -> bool {
         self.core.awaited().is_none() && !self.is_outside() && !self.core.awaits_level()
     }
 
-    /// The cluster as this node sees it. `None` before its founding.
+    /// The facts on which the declarations depend, as this node sees them. `None` before the
+    /// cluster's founding.
     pub fn cluster_view(&self) -> Option<ClusterView> {
         // Read this first, so that the level and the members are at least as new.
         let is_current = self.is_current();
         let facts = self.core.facts();
         let group = facts.group?;
+        // Among several Raft groups, the *metadata group* keeps the settings, and the others have
+        // copies that may lag. `keeper` is that group, or `None` if it is this node's own. Its
+        // level and its digest of the settings come from gossip.
         let layout = self.store.layout().filter(|layout| !layout.keeps_metadata());
         let keeper = layout.map(|layout| layout.metadata_group());
         let metadata_level = keeper.map_or(Some(facts.level), |group| self.groups.level_of(group));
+        // The settings that the other members of this node's group have announced.
         let peers = group.members.iter().filter(|(id, _)| *id != self.id);
         let peers = Vec::from_iter(peers.map(|(id, _)| self.contacts.settings(*id)));
         let mut keys =

@@ -2,7 +2,8 @@
 //! sharded cluster.
 //!
 //! That thread owns its state alone. Other threads send it requests and new links through a
-//! mailbox, and read the flags and figures that it publishes here.
+//! mailbox, and read the flags and figures that it publishes here. A client's request for keys of
+//! another group is *forwarded* through that mailbox too.
 
 use std::net::TcpStream;
 use std::sync::Arc;
@@ -61,11 +62,12 @@ impl Mail for GroupsMail {
 /// The mailbox of the thread `groups`, and the state that it publishes.
 pub struct GroupsThread {
     pub mailbox: Arc<Mailbox<GroupsMail, Waker>>,
-    /// True while a blocking call waits for an element: then the apply thread reports filled keys.
+    /// True while a blocking call, such as another group's BLPOP, waits for an element: then the
+    /// apply thread reports the keys that have got elements.
     pub wants_filled: AtomicBool,
     /// True while a listener needs this node's changes: then the apply thread reports them.
     pub wants_changes: AtomicBool,
-    /// True while the apply thread must report that the locks have changed.
+    /// True while the apply thread must report that the key locks of transactions have changed.
     pub wants_locks: AtomicBool,
     /// False while the thread has forwarded requests of this node's clients.
     pub is_idle: AtomicBool,
@@ -91,14 +93,16 @@ impl GroupsThread {
         }
     }
 
-    /// The feature level of another group. `None` until that group has reported it.
+    /// The feature level of another group: the version of the formats that all its members
+    /// understand. `None` until that group has reported it.
     pub fn level_of(&self, group: GroupId) -> Option<Level> {
         let level = self.picture.lock().as_ref()?.others.get(&group)?.1.level;
         // A restored group is at the first level until its leader has raised it.
         level.rules().has_groups.then_some(level)
     }
 
-    /// The digest of another group's metadata. `None` until that group has reported it.
+    /// The digest of another group's metadata, such as users and settings. `None` until that group
+    /// has reported it.
     pub fn metadata_digest_of(&self, group: GroupId) -> Option<u64> {
         Some(self.picture.lock().as_ref()?.others.get(&group)?.1.metadata_digest)
     }

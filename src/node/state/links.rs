@@ -1,7 +1,7 @@
 //! The node's records about its links to other nodes that outlive a single connection.
 //!
-//! An operator must learn why a node refuses a link, a lab must be able to cut one, and a node that
-//! stops must join the thread of every link that it ever had.
+//! An operator must learn why a node refuses a link, DEBUG LINK must be able to cut one to simulate
+//! a partition, and a node that stops must join the thread of every link that it ever had.
 
 use std::io;
 use std::thread::JoinHandle;

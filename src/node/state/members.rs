@@ -1,4 +1,5 @@
-//! Questions about the other members that no single part of the node can answer.
+//! The methods of `Shared` about the members of this node's Raft group: their addresses and zones,
+//! this node's identity for handshakes and for backups, and the proposals that change the members.
 //!
 //! A member's address, for example, may come from the member list in the log, from a live link or
 //! from the command line. The methods here combine those sources.
@@ -46,6 +47,8 @@ impl Shared {
     /// from a copy of it.
     pub fn location(&self) -> Location {
         let Shared { config, core, id, .. } = self;
+        // `proven` has the addresses that hold for this process: those of its links and its
+        // settings. The others come from the log, which a copy has too.
         let members = core.latest_members();
         let links = self.contacts.addresses.lock().clone();
         let mut proven: Vec<_> = links.peers.values().chain(links.own.values()).cloned().collect();
@@ -101,7 +104,8 @@ impl Shared {
         self.core.plan_change(change, &|id| self.addresses.of_founder(id))
     }
 
-    /// Leaves a change of the members to the sweep thread, which proposes it.
+    /// Leaves a change of the members to the thread `sweep`, which proposes it. The request holds
+    /// only for the present epoch, the version of the member list.
     pub fn request_change(&self, change: &MemberChange) {
         self.membership.queue_change(change, self.core.members().epoch());
         self.sweep.wake();

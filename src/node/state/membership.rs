@@ -4,9 +4,9 @@
 //! A client's loop must not wait for the log. So it queues the change here, and the node wakes the
 //! client when the change has made progress. The thread `sweep` proposes one change at a time.
 //!
-//! A request holds only for the epoch of the member list at which it was made. A client that still
-//! waits repeats its request. Otherwise a node that was frozen could remove a member that has
-//! joined anew.
+//! A request holds only for the epoch (the version) of the member list at which it was made. A
+//! client that still waits repeats its request. Otherwise a node that was frozen could remove a
+//! member that has joined anew.
 
 use std::collections::VecDeque;
 

@@ -1,7 +1,8 @@
-//! Adds up the memory of a node's parts, for the replica's admission of writes and for INFO.
+//! Adds up the memory of a node's parts, for the Raft replica's admission of writes and for INFO.
 //!
 //! The store, the log, the clients and the change feed each count their own bytes. Only the node as
-//! a whole can sum them up, and compare the sum with the size of the process.
+//! a whole can sum them up, and compare the sum with the size of the process. The file also takes
+//! the periodic samples for INFO and for the charts of the live web page.
 
 use std::time::Instant;
 
@@ -55,6 +56,7 @@ impl Shared {
 
     /// The present use of memory. `status` is the replica's.
     pub fn memory_parts(&self, status: &Status) -> MemoryParts {
+        // Space within `maxmemory` that stays free for a copy of the store's largest block.
         let copy_reserve = self.store.copy_reserve().saturating_sub(status.log_bytes as u64);
         MemoryParts {
             dataset: self.store.memory() + copy_reserve,

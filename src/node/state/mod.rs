@@ -20,9 +20,9 @@
 //! | `repair_thread` | the queue and the counters of the thread `repair` |
 //! | `script_thread` | the queue of the thread `script` |
 //! | `search_threads` | the queue of queries, and their cursors |
-//! | `readers` | the threads that read cold values, and their queue |
-//! | `groups_thread` | the queue of the thread `groups` |
-//! | `sweep_alarm` | wakes the thread `sweep` |
+//! | `readers` | the threads that read values from the disk, and their queue |
+//! | `groups_thread` | the queue of the thread `groups`, which talks to other Raft groups |
+//! | `sweep_alarm` | wakes the thread `sweep`, which deletes expired keys |
 //! | `defrag` | the progress of active defragmentation |
 //! | `saves` | the progress of SAVE and BGSAVE |
 //! | `backups` | the progress of `--backup-every` |

@@ -41,7 +41,8 @@ impl PeerSecrets {
         let recorded = std::fs::read(&record).ok().and_then(|bytes| Vec::from_bytes(&bytes).ok());
         let recorded: Vec<Secret> = recorded.unwrap_or_default();
         let file = config.peer_secret_file.clone().map(Mutex::new);
-        // The node that loads a dump has a random password, and no peers.
+        // The temporary node that loads a dump before the real start has a random password, and no
+        // peers.
         let is_private = matches!(config.process.preload_phase, Some(PreloadPhase::Loading));
         if file.is_none() && !is_private {
             valid = recorded

@@ -4,7 +4,11 @@
 //! PUBLISH sends a *direct* message over the links, without the log. A *logged* message, as from a
 //! script, is delivered by each node when it applies the entry. To keep a client's order between
 //! the two kinds, its node sends a *marker* among the direct messages at the position of the entry.
-//! The same links carry *notes*, by which members announce their zone and settings.
+//! The same links carry *notes*: messages with the number 0 on a reserved channel of Sentinel, by
+//! which members announce their zone, settings and Sentinel ports.
+//!
+//! The file also delivers the other pushes to subscribers: MONITOR lines, keyspace notifications
+//! and Sentinel events.
 //!
 //! All publishers share the lock of the table of listeners. The lock order is: the held messages,
 //! the table of listeners, a client's messages, a loop's mailbox. A thread that holds the table
@@ -86,14 +90,14 @@ pub fn publish(shared: &Shared, publication: &Publication) -> usize {
     publish_in_group(shared, publication)
 }
 
-/// Sends a message to the listeners in all other groups.
+/// Sends a message to the listeners in all other Raft groups, if the cluster has several.
 pub fn tell_other_groups(shared: &Shared, publication: &Publication) {
     if shared.store.layout_revision() > 0 {
         shared.groups.give(GroupInput::Published(publication.clone()));
     }
 }
 
-/// Sends a message to the listeners in this group. Returns their number on this node.
+/// Sends a message to the listeners in this node's Raft group. Returns their number on this node.
 pub fn publish_in_group(shared: &Shared, publication: &Publication) -> usize {
     let count = deliver(shared, publication);
     relay(shared, publication);

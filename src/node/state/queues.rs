@@ -1,5 +1,6 @@
-//! The queues from the Raft core to the threads that carry out its decisions: writing the log,
-//! applying entries, handling snapshots and sending to peers.
+//! The queues from the core (the lock around the Raft replica) to the threads that carry out its
+//! decisions: writing the log, applying entries, handling snapshots and sending to peers. Other
+//! threads use the same queues for backups, repair and freeing memory.
 //!
 //! Sends happen under the core's lock and must never block, so the work queues are unbounded. The
 //! replica limits the work instead, by refusing requests beyond `pending_bytes_max` and
@@ -54,37 +55,38 @@ pub enum WalWork {
 pub enum ApplyJob {
     /// A decision of the replica.
     Work(ApplyWork),
-    /// Start loading the cold values of these entries, which the log has just appended.
+    /// Start loading the values on disk that these entries need. The log has just appended them.
     Appended(Vec<Entry>),
     /// Replace damaged values with these good copies. Then retry a blocked entry.
     Heal(Vec<GoodCopy>),
-    /// Take a snapshot for a backup of this group, and watch the memory while it is held.
+    /// Take a snapshot of this node's store for a backup or a repair, and watch the memory while it
+    /// is held.
     BackUp(Sender<Result<(Snapshot, SnapshotHold), Rejected>>),
     /// Report once all earlier jobs are done.
     Barrier(Sender<()>),
-    /// Take a snapshot for a backup of all groups.
+    /// Take a snapshot for a backup of all Raft groups.
     TakeSnapshot(BackupId),
     /// Have this group's snapshot for that backup written, and watch the memory meanwhile.
     WriteSnapshot(Box<BackupSnapshot>),
-    /// Take a step of tiering, as after any other job.
+    /// Take a step of tiering (moving values between memory and disk), as after any other job.
     Tend,
     /// Continue the cycle of defragmentation that has begun.
     Defragment,
     /// Take a snapshot, because it would free or replace value files.
     CollectGarbage,
-    /// The node is about to stop: refuse all parked reads, and every read from now on.
+    /// The node is about to stop: refuse all reads that wait for an index, and every later read.
     RefuseReads,
     /// End the thread.
     Stop,
 }
 
-/// This group's part of a backup of all groups.
+/// The part of this node's Raft group in a backup of all groups.
 pub struct BackupSnapshot {
     /// The id of the backup.
     pub id: BackupId,
     /// The state of this group at the backup's cut.
     pub snapshot: Snapshot,
-    /// The decisions that the other groups had made by the cut.
+    /// The decisions on transactions that the other groups had made by the cut.
     pub resolution: Resolution,
 }
 
@@ -112,7 +114,8 @@ impl SnapshotHold {
 pub enum SnapshotWork {
     /// Return the free pages of the heap to the kernel.
     Purge,
-    /// Write this snapshot, and send back the stubs that can replace the written values in memory.
+    /// Write this snapshot, and send back the stubs (positions on disk) that can replace the
+    /// written values in memory.
     Write(Box<Snapshot>, SnapshotHold, Sender<Vec<Record>>),
     /// Verify a snapshot of which all chunks have arrived.
     Arrived {
@@ -123,7 +126,8 @@ pub enum SnapshotWork {
         /// The file with the chunks.
         part: SnapshotFile,
     },
-    /// Install the result of a catch-up by digests, and report if that has succeeded.
+    /// Install the result of a catch-up that has fetched only the differing records from a peer,
+    /// and report if that has succeeded.
     Fetched(Box<FetchedState<FileDisk>>, Sender<()>),
     /// Compute the digest at the checkpoint of this index.
     Digest(Index, Arc<StateDigest>),
@@ -137,7 +141,7 @@ pub enum SnapshotWork {
     Spare(SpareJob<FileDisk>),
     /// The log has a spare segment, made by this thread or by the wal thread.
     SpareReady,
-    /// Drop the states that were kept from before a flush and can be kept no longer.
+    /// Drop the states that were kept to undo FLUSHALL or FLUSHDB, and can be kept no longer.
     TrimFlushes,
     /// End the thread.
     Stop,
@@ -153,7 +157,8 @@ pub struct Queues {
     pub links: RwLock<BTreeMap<NodeId, Arc<PeerLink>>>,
     /// Tells the election thread that its deadline is now earlier.
     pub election: Sender<()>,
-    /// Tells the drain thread that its deadline is now earlier.
+    /// Tells the drain thread, which appends gathered writes to the log, that its deadline is now
+    /// earlier.
     pub drain: Sender<()>,
 }
 

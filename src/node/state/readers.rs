@@ -1,6 +1,6 @@
-//! The reader threads `disk-i`. An event loop must not block on the disk, so these threads load
-//! cold values and run slow reads for it. They start on demand. Each has one read in flight, so
-//! their number is the depth of the disk's queue.
+//! The reader threads `disk-i`. An event loop must not block on the disk, so it gives these threads
+//! *jobs*: to load cold values (those that are only on disk), or to run a slow read. The threads
+//! start on demand. Each has one read in flight, so their number is the depth of the disk's queue.
 //!
 //! A reader that wakes often takes the processor core of its waker. So an event loop only *stages*
 //! the jobs of its clients, and then wakes one reader for all of them. That reader wakes further

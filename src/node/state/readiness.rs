@@ -2,6 +2,9 @@
 //!
 //! A node accepts connections long before its store is current: after a start it must apply the
 //! log and build its indexes. Health checks, INFO and the routing of queries ask here.
+//!
+//! `status.awaited` is the log index that the store must apply after a start to have the cluster's
+//! state. The other *indexes* in this file are search indexes.
 
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
@@ -27,7 +30,8 @@ impl Shared {
         }
     }
 
-    /// True while this node's group is to extend a cluster, and has not entered it yet.
+    /// True while this node's Raft group is new: it is to join a cluster of other groups
+    /// (`--extend`), and has not entered it yet.
     pub fn is_outside(&self) -> bool {
         self.config.extend.is_some() && self.store.layout_revision() == 0
     }

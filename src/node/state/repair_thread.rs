@@ -1,7 +1,7 @@
 //! The handle of the thread `repair`, which repairs this node's data with the help of its peers.
 //!
-//! The threads that read from peers must not block on it. So its inbox is bounded and drops
-//! messages when full; peers repeat their calls.
+//! The threads that read from peers must not block on that thread. So its inbox is bounded and
+//! drops messages when full; peers repeat their calls.
 
 use std::sync::Arc;
 

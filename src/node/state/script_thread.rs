@@ -1,9 +1,14 @@
 //! The handle of the thread `script` (`workers/script.rs`), which runs all Lua scripts and
 //! functions.
 //!
-//! A script may run for long, so connections submit it as a *job* through a mailbox, and are woken
-//! with the result. The thread also publishes what it is running, because SCRIPT KILL and FUNCTION
-//! STATS must work while it is busy.
+//! A script may run for long, so a connection submits a *job* through a mailbox, and is woken with
+//! the result. A job is a client's scripts and commands (its *steps*) that must take effect in
+//! order. The thread also publishes what it is running, because SCRIPT KILL and FUNCTION STATS must
+//! work while it is busy.
+//!
+//! A script that needs keys of other Raft groups is *suspended* until they answer. It runs
+//! *speculatively*, as part of a transaction that may have to repeat it. A `Ticket` is the number
+//! that matches an answer with its request.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, AtomicU64, Ordering};
@@ -88,11 +93,12 @@ pub struct ScriptMail {
     pub steps: usize,
     pub answers: Vec<(Ticket, Answer)>,
     pub speculations: Vec<(Ticket, Box<Speculation>)>,
-    /// The proposals that followers have delegated, with the times of their arrival.
+    /// The proposals whose scripts followers want this leader to run, with the times of their
+    /// arrival.
     pub delegated_rounds: Vec<(Now, Proposal)>,
     /// The transactions whose suspended scripts will not be resumed.
     pub abandoned: Vec<Ticket>,
-    /// True if a reader has loaded the cold values of a job, or a job may get working memory.
+    /// True if a job's values have been loaded from the disk, or a job may get working memory.
     pub is_poked: bool,
     /// Jobs wake the thread once they have this many steps. `None` while the thread could run no
     /// job.
@@ -119,7 +125,8 @@ impl Mail for ScriptMail {
 
 impl Delegate for Mailbox<ScriptMail, Condvar> {
     fn accept(&self, arrived: Now, proposal: Proposal) {
-        // The replica returns a proposal that no thread runs.
+        // If the mailbox is closed, drop the proposal. The Raft replica returns a proposal that no
+        // thread runs.
         let _ = self.try_post(proposal, |mail, round| mail.delegated_rounds.push((arrived, round)));
     }
 }

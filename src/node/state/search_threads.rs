@@ -26,7 +26,8 @@ pub struct SearchThreads {
     pub cursors: Mutex<Cursors>,
     /// True once the indexes have caught up after the start.
     pub has_loaded: AtomicBool,
-    /// True if a cycle of defragmentation has ended since the thread `index` has last looked.
+    /// True if a cycle of defragmentation has ended since the thread `index` has last looked. That
+    /// thread must then return its empty pages to the allocator.
     pub must_collect: AtomicBool,
 }
 
@@ -51,14 +52,15 @@ pub struct SearchQueue {
 }
 
 impl SearchThreads {
-    /// `seed` makes the ids of this node's cursors differ from those of other nodes.
+    /// `seed` makes the ids of this node's cursors (FT.CURSOR) differ from those of other nodes.
     pub fn new(seed: u64, cursor_bytes_max: usize) -> SearchThreads {
         let (queue, has_job, has_backlog, has_loaded, must_collect) = Default::default();
         let cursors = Mutex::new(Cursors::new(seed, cursor_bytes_max));
         SearchThreads { queue, has_job, has_backlog, cursors, has_loaded, must_collect }
     }
 
-    /// Delivers the result of a job to its owner.
+    /// Delivers the result of a query to its owner: a client of this node, or a call from another
+    /// Raft group.
     pub fn tell(&self, owner: JobOwner, end: SearchEnd) {
         match owner {
             JobOwner::Client(client) => {

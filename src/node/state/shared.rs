@@ -1,7 +1,7 @@
 //! The state that all threads of a node share.
 //!
-//! Each thread gets an `Arc<Shared>`, and reaches the rest of the node through it. [`Shared`] only
-//! lists the parts. A part keeps its locks and atomics to itself, and knows nothing of `Shared`.
+//! Each thread gets an `Arc<Shared>`, and reaches the rest of the node through it. [`Shared`]
+//! mostly lists the parts. Each part has its own locks and atomics, and knows nothing of `Shared`.
 //! The methods that combine several parts are sorted by subject into `admission`, `declarations`,
 //! `members`, `memory_use` and `readiness`.
 
@@ -82,9 +82,11 @@ pub(crate) struct Shared {
     pub pubsub: PubSub,
     pub scripts: ScriptThread,
     pub search: SearchThreads,
-    /// The threads that read cold values.
+    /// The threads that read values which are only on disk.
     pub readers: Readers,
+    /// The handle of the thread that talks to other Raft groups.
     pub groups: Arc<GroupsThread>,
+    /// The latest changes of keys.
     pub feed: ChangeFeed,
 
     // The figures and settings that INFO and CONFIG show.

@@ -36,7 +36,8 @@ pub struct AnnouncedMaster {
 pub(super) struct OutgoingSequence {
     /// The number of the latest message.
     pub number: u64,
-    /// The marker that must precede the next message.
+    /// The marker that must precede the next message. It gives the position of a log entry among
+    /// the direct messages, so that peers keep the order of a script's messages and direct ones.
     pub marker: Option<Marker>,
 }
 
@@ -44,7 +45,7 @@ pub(super) struct OutgoingSequence {
 #[derive(Clone, Copy)]
 pub(super) enum SubscriberScope {
     All,
-    /// The subscribers that get the keyspace notifications of other groups.
+    /// The subscribers that get the keyspace notifications of other Raft groups.
     OfKeyspace,
 }
 

@@ -1,7 +1,8 @@
 //! Wakes the sweep thread (`workers/sweep.rs`), which deletes expired keys, ahead of its schedule.
 //!
 //! That thread sleeps until the earliest expiry that it knows. A write may set an earlier one, so
-//! the apply thread compares the two after it has applied entries.
+//! the apply thread compares the two after it has applied entries. A requested change of the
+//! members also wakes the thread, which proposes it.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 

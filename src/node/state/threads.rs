@@ -37,7 +37,8 @@ pub(crate) fn spawn(
     spawned.map_err(|e| Fatal::Io(format!("cannot start a thread: {e}")))
 }
 
-/// The readers of cold values for a node that is still being built. Their threads start on demand.
+/// The pool of threads that read values from the disk, for a node that is still being built. The
+/// threads start on demand.
 pub(crate) fn readers(node: Weak<Shared>, store: Arc<Store>) -> Readers {
     let start = move |number: usize| {
         let shared = node.upgrade()?;

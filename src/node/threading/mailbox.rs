@@ -22,7 +22,7 @@ pub trait Mail: Default + Send {
     /// True if the owner must not sleep while this mail waits.
     fn has_work(&self) -> bool;
 
-    /// Adds the answer to one of the owner's requests.
+    /// Adds the answer to one of the owner's requests. `ticket` is the number of that request.
     fn add_answer(&mut self, ticket: Ticket, answer: Answer);
 }
 

@@ -1,4 +1,5 @@
-//! The thread pool for connections that are served with blocking I/O, one thread each.
+//! The thread pool for connections that are served with blocking I/O, one thread each, and for
+//! other blocking tasks such as MIGRATE and SAVE.
 //!
 //! A new connection gets an idle thread, or a new thread if none is idle. The pool has no fixed
 //! size, because idle clients would then occupy all threads. The listener limits the number of

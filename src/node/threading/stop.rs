@@ -5,6 +5,9 @@
 //!
 //! A stop has two steps. First, a signal or a failure *asks* for it, and current requests may still
 //! finish. Then the flag is *set*, and every thread ends.
+//!
+//! The failure, a [`Fatal`], gives the process its exit code. A node may also stop in order to be
+//! started again at once, which frees its memory.
 
 use std::collections::HashMap;
 use std::net::{Shutdown, TcpStream};

@@ -1,7 +1,8 @@
 //! Lets a thread block until the answer to its request arrives from another thread.
 //!
 //! The thread has one request open at a time. The answer to a request that has timed out may still
-//! arrive. So each request has a new ticket, and an answer with an older ticket is dropped.
+//! arrive. So each request has a new number, its *ticket*, and an answer with an older ticket is
+//! dropped.
 
 use std::sync::Arc;
 use std::time::Instant;

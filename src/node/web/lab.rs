@@ -19,7 +19,7 @@ use crate::state::shared::Shared;
 const LOAD_SECONDS: &str = "10";
 
 /// The token of this process, if the node runs with `--lab yes` and the request names it by an IP
-/// address.
+/// address or as `localhost`.
 pub fn token(shared: &Shared, request: &Request) -> Option<&'static str> {
     static TOKEN: OnceLock<Option<String>> = OnceLock::new();
     let random = || getrandom::u64().ok().map(|random| format!("{random:016x}"));

@@ -2,7 +2,9 @@
 //! docs/reference/metrics.md lists them.
 //!
 //! Most figures are lines of INFO under the names that Prometheus expects. So one place computes
-//! them, and INFO and `/metrics` always agree.
+//! them, and INFO and `/metrics` always agree. The functions `of_…` add the other figures, mostly
+//! with labels: health conditions, peers, Raft groups, commands, and the stages of a write through
+//! the log.
 
 use std::fmt::{Display, Write};
 

@@ -1,5 +1,5 @@
-//! The live page and scripts need this node's view of the cluster as JSON. This file builds it, for
-//! `/api/status` and for the events `state` and `history` of `/events`.
+//! The live web page and operators' scripts need this node's view of the cluster as JSON. This file
+//! builds it, for `/api/status` and for the events `state` and `history` of `/events`.
 //!
 //! Sums count from the start of the process. The difference of two views gives the rates.
 
@@ -77,6 +77,7 @@ fn ranges(slots: SlotSet) -> Vec<[u16; 2]> {
     slots.ranges().map(|range| [range.first, range.last]).collect()
 }
 
+/// One Raft group of the cluster, with its hash slots and its current move of slots.
 fn group(group: GroupView) -> Value {
     let member = |(id, address): &(NodeId, String)| json!({"id": id.0, "address": address});
     let (moving, to) = group.moving.unzip();

@@ -3,7 +3,10 @@
 //! once for its whole pipeline. The changes also go to subscribers, blocked clients and the feed.
 //!
 //! This thread is the only writer of the store's *base*, the state that the log defines. Eventual
-//! writes that are not in the log yet lie in an *overlay*, which other threads write.
+//! writes, which are acknowledged before they are in the log, lie in an *overlay* that other
+//! threads write. So all other work on the base is a job of this thread too: taking and restoring
+//! snapshots, defragmentation, and *tiering*, which moves values to the disk (they are then *cold*)
+//! and back. A linearizable read is *parked* here until its index is applied.
 //!
 //! If an entry needs a value that is damaged on the disk, the thread holds all later entries back.
 //! It goes on when repair has healed the value, or has brought a peer's state.
@@ -126,7 +129,8 @@ struct Applier<'a> {
     /// The work that waits for the repair of a damaged value.
     held: BlockedApplyQueue,
     look_ahead: LookAhead,
-    /// The feature level that is recorded in the data directory.
+    /// The feature level (the version of the formats in use) that is recorded in the data
+    /// directory.
     noted: Option<Level>,
     /// The latest digest that the snapshot thread still computes.
     digest: Weak<StateDigest>,
@@ -330,7 +334,7 @@ impl<'a> Applier<'a> {
     }
 
     /// Writes the cluster id and the feature level into the directory's identity, once they are
-    /// applied, and reports changes of the layout.
+    /// applied. Also reports changes of the layout, the table of Raft groups and slot owners.
     fn note_cluster(&mut self) {
         self.layout_news.look(self.shared, self.writer.applied().term);
         let level = self.writer.members().map_or(Level::FIRST, Members::level);
@@ -424,7 +428,8 @@ impl<'a> Applier<'a> {
             return notify_until(writer.changes().len());
         }
         let index = writer.applied().index;
-        // `Scripted::Relay`: the client may have sent direct messages before this one.
+        // `Scripted::Relay`: the client may have sent direct messages (PUBLISH without the log)
+        // before this one. A marker among those tells the other members where this entry belongs.
         let follows_direct = writer.published_after().iter().any(|(_, is_relayed)| *is_relayed);
         let level = writer.members().map_or(Level::FIRST, Members::level);
         let needs_marker = follows_direct && level.rules().orders_messages;
@@ -452,7 +457,7 @@ impl<'a> Applier<'a> {
         pubsub::note_applied(self.shared, index);
     }
 
-    /// Passes the latest entry's changes and messages to the other groups that wait for them.
+    /// Passes the latest entry's changes and messages to the other Raft groups that wait for them.
     /// `is_own` is true if this node has proposed the entry.
     fn tell_other_groups(&self, is_own: bool) {
         let (groups, filled) = (&self.shared.groups, self.writer.filled());
@@ -474,7 +479,8 @@ impl<'a> Applier<'a> {
         }
     }
 
-    /// Passes the digest at a checkpoint to the replica, for its heartbeats.
+    /// Passes the digest of the state at a checkpoint entry to the Raft replica. Its heartbeats
+    /// carry the digest, so that members can compare their states.
     fn tell_digest(&mut self, index: Index, digest: StateDigest) {
         if digest.is_known() {
             let digest = digest.get();
@@ -505,6 +511,7 @@ impl<'a> Applier<'a> {
             self.load_ahead(entries);
             let (own, subscribers) = (own_request(entry, *id, boot.id()), self.subscribe());
             let users = UserChange::begin(self.shared, entry);
+            // After a start, the index that the store must reach before the node serves.
             let awaited = self.shared.core.awaited();
             // The node serves after this entry, and its memory limits depend on the replayed data.
             if awaited == Some(entry.index) {

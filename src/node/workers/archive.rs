@@ -37,8 +37,9 @@ const OBJECT_BYTES: (u64, u64) = (1 << 20, 8 << 20);
 pub fn run_entries(shared: &Shared, archive: &Archive) {
     let Some(mut member) = LocalMember::await_founding(shared) else { return };
     let mut uploader = EntryUploader::new(member.folder(archive), schedule(shared, archive));
-    // Wait for the feature level. A new cluster would otherwise overwrite the archive's head, which
-    // a store with an object lock refuses.
+    // Wait until a new cluster has its feature level, the version of the formats that all members
+    // understand. It would otherwise overwrite the archive's head (the object that says which
+    // entries the archive has), which a store with an object lock refuses.
     while shared.core.awaits_level() && !shared.stop.wait_for(PAUSE) {}
     let (waiter, mut is_stopping) = (Arc::<Waiter>::default(), false);
     // The log of a node that has failed may be wrong.
@@ -73,7 +74,8 @@ pub fn run_snapshots(shared: &Shared, archive: &Archive) {
     let (mut uploader, mut next) = (None, Next::Pause);
     while !shared.stop.wait_for(if next == Next::Step { Duration::ZERO } else { 2 * PAUSE }) {
         let Some(head) = archive.progress.lock().head else {
-            // The archive may hold another history. Dropping the uploader releases its files.
+            // Without a head, the archive may hold another history. Dropping the uploader releases
+            // its files.
             (uploader, next) = (None, Next::Pause);
             continue;
         };

@@ -14,11 +14,13 @@ use nodesync_persistence::archive::objects::Object;
 
 /// The parts from which one node's backup names are made.
 pub struct BackupNames {
+    /// The id of the Raft log, drawn when the cluster was founded. A copy of the cluster has it
+    /// too.
     pub log: u64,
     /// The id of the node's series. A node's first series has the id of the log.
     pub series: u64,
     pub node: NodeId,
-    /// The node's group, if a node of an earlier group has the same id.
+    /// The node's Raft group, if a node of an earlier group has the same id.
     pub group: Option<GroupId>,
     /// The current members of the node's group.
     pub members: Vec<NodeId>,

@@ -1,10 +1,12 @@
-//! Decides which scheduled backups a node may delete. Other nodes and clusters, including a copy of
-//! this one, may write to the same directory or bucket, and their backups must stay.
+//! Keeps track of a node's scheduled backups, and deletes those beyond `--backup-keep` or whose
+//! disk space the node needs. Other nodes and clusters, including a copy of this one, may write to
+//! the same directory or bucket, and their backups must stay.
 //!
 //! The backups of one data directory form a *series*, whose id is in each file name
-//! (`backup_names.rs`). A node deletes only its own series, and ended series of its predecessors,
-//! which it *inherits*. A node that finds itself at new addresses may be a copy. It begins a new
-//! series, and inherits nothing until an operator confirms the move.
+//! (`backup_names.rs`). The first series has the cluster's id. A node deletes only its own series,
+//! and ended series of its predecessors (former members, or its own earlier series), which it
+//! *inherits*. A node that finds itself at new addresses may be a copy. It begins a new series, and
+//! inherits nothing until an operator confirms the move.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Write};
@@ -209,7 +211,7 @@ impl<'a> BackupSeries<'a> {
 
     fn names(&self) -> BackupNames {
         let node = self.shared.id;
-        // Ids may repeat between groups. The node in the later group then adds its group.
+        // Node ids may repeat between Raft groups. The node in the later group then adds its group.
         let has_namesake = |layout: &Arc<Layout>| {
             let mut members =
                 layout.groups.range(..layout.own).flat_map(|(_, group)| &group.members);

@@ -88,15 +88,15 @@ fn check(shared: &Shared, plan: &BackupPlan) -> io::Result<()> {
 
 /// The source of a backup's bytes.
 enum BackupSource {
-    /// The backup of all groups, with its length in bytes.
+    /// The backup of all Raft groups, with its length in bytes.
     Cluster(ClusterBackup, u64),
     /// A snapshot of this node's store.
     Snapshot(BackupStream),
 }
 
 impl BackupSource {
-    /// Begins a backup of all groups, if there are several and their feature level allows it.
-    /// Otherwise begins a backup of this node's snapshot.
+    /// Begins a backup of all groups, if there are several and their feature level (the version of
+    /// the formats in use) allows it. Otherwise begins a backup of this node's snapshot.
     fn open(shared: &Shared, waiter: &Arc<Waiter>) -> io::Result<BackupSource> {
         // After a linearizable read, this node has all writes that were acknowledged before.
         let deadline = shared.clock.now() + shared.config.request_timeout;

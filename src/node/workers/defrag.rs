@@ -1,5 +1,10 @@
-//! Active defragmentation. The housekeeping thread begins a cycle when the store's schedule says
-//! so, and the apply thread takes its steps between jobs.
+//! After many deletions, a few surviving values keep many of the allocator's pages resident. Active
+//! defragmentation moves those values, and this file gives it time without delaying entries for
+//! long.
+//!
+//! A *cycle* walks over the store twice: it measures the pages, and then copies the values in
+//! sparse ones. The housekeeping thread begins a cycle when one is due. The apply thread, the
+//! store's only writer, works on it in short *turns* between its other jobs.
 
 use std::time::{Duration, Instant};
 
@@ -15,13 +20,13 @@ use crate::state::shared::Shared;
 /// The least time between two turns. Each turn lasts in proportion to the time since the last one.
 const PAUSE: Duration = Duration::from_millis(2);
 
-/// The longest turn, and so the longest delay of an entry: as a rule, …
+/// The longest turn as a rule, and so the longest delay of an entry.
 const TURN_MAX: Duration = Duration::from_millis(2);
 
-/// … and near the process's limit, where writes must not outrun the cycle.
+/// The longest turn near the process's memory limit, where writes must not outrun the cycle.
 const URGENT_TURN_MAX: Duration = Duration::from_millis(25);
 
-/// The time between two looks at a slot that a snapshot shares, or at a busy index.
+/// The time between two looks at a hash slot that a snapshot shares, or at a busy search index.
 const RETRY_PAUSE: Duration = Duration::from_millis(10);
 
 /// Begins a cycle if one is due, or if MEMORY PURGE has asked for one.
@@ -47,15 +52,15 @@ pub fn begin_if_due(shared: &Shared, status: &Status) {
 struct Cycle {
     cursor: DefragCursor,
     occupancy: Occupancy,
-    /// The time that its turns have taken.
+    /// The time that the cycle's turns have taken.
     work: Duration,
-    /// The end of its latest turn.
+    /// The end of the latest turn.
     paused_at: Instant,
-    /// The time of its next one.
+    /// The time of the next turn.
     resume_at: Instant,
 }
 
-/// The apply thread's part.
+/// Runs the turns of a cycle on the apply thread.
 pub struct DefragDriver<'a> {
     shared: &'a Shared,
     cycle: Option<Cycle>,

@@ -57,6 +57,7 @@ pub fn trim(shared: &Shared) {
         Ok(Some(reason)) => warn_of_loss(shared, reason),
         Err(error) => shared.log_limiter.warn(&format!("Cannot remove an old snapshot: {error}")),
     }
+    // `keep-flushed 0` purges all kept states. That is complete only after a new snapshot.
     if node.relied_on < shared.files.kept_flushes().purged_upto() {
         shared.core.step([Input::TakeSnapshot]);
     }

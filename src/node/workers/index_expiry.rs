@@ -1,8 +1,9 @@
 //! The thread `index-expiry`, which does the leader's upkeep of search indexes, such as dropping
 //! idle temporary ones. [`IndexUpkeep`] makes the decisions.
 //!
-//! That work may wait long for another group, which the thread `sweep` must not do. So `sweep`
-//! starts this thread, which runs only while the node leads and has such work.
+//! That work may wait long for another Raft group. The thread `sweep`, which removes expired keys,
+//! must not wait. So `sweep` starts this thread, which runs only while the node leads and has such
+//! work.
 
 use std::sync::Arc;
 use std::thread::JoinHandle;

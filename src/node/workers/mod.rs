@@ -16,7 +16,7 @@
 //! | `backup_names` | the names of backups, and which of them a node may delete |
 //! | `archive` | uploads entries and snapshots to the archive |
 //! | `audit` | appends to the audit log |
-//! | `sweep` | on the leader: time for the log, and removal of expired keys |
+//! | `sweep` | proposes expiry, eviction and the log's time as leader, and changes of the members |
 //! | `follow` | on the leader, during REPLICAOF: the link to the source |
 //! | `index_expiry` | on the leader, started by `sweep`: drops idle temporary indexes |
 //! | `pop` | pops for the clients that wait for elements |

@@ -1,4 +1,4 @@
-//! The thread `pop`, which serves blocked clients, as of BLPOP.
+//! The thread `pop`, which serves the clients that are blocked in BLPOP and similar commands.
 //!
 //! A pop is a write, so it must go through the log, but a blocked client has no thread that could
 //! propose it. When a key gets elements, this thread proposes the pops for its waiting clients.
@@ -23,6 +23,8 @@ pub fn run(shared: &Shared) {
             continue;
         }
         let (work, next_at) = pops.next_work(now, &shared.store, shared.core.time());
+        // `requests` are the pops to propose. `wants` tell other Raft groups which of their keys to
+        // watch. `reads` load values from the disk.
         let PopWork { requests, wants, reads } = work;
         for (key, job) in reads {
             let pops = Arc::clone(pops);

@@ -26,8 +26,8 @@ use crate::state::shared::Shared;
 
 const INTERVAL: Duration = Repair::<FileDisk>::INTERVAL;
 
-/// Without tiering, the differing records of a catch-up lie in memory beside the old ones. They may
-/// take this many bytes, or a quarter of the data if that is more.
+/// Without tiering (values on disk), the differing records of a catch-up lie in memory beside the
+/// old ones. They may take this many bytes, or a quarter of the data if that is more.
 const DIFFERENCE_BYTES_MIN: u64 = 128 << 20;
 
 /// Works until the node ends.
@@ -55,7 +55,8 @@ pub fn run(shared: &Shared) {
 /// The repair's access to the node.
 struct NodeHost<'a> {
     shared: &'a Shared,
-    /// The holds of the snapshots with which peers compare their states.
+    /// The holds of the snapshots with which peers compare their states. A hold shows whether
+    /// writes wait for its snapshot's memory.
     holds: Vec<Weak<SnapshotHold>>,
 }
 
@@ -129,7 +130,8 @@ impl Host<FileDisk> for NodeHost<'_> {
 
     fn is_interrupted(&self) -> bool {
         let Shared { stop, store, core, id, .. } = self.shared;
-        // A blocked leader needs this thread to heal its keys, or to hand the leadership over.
+        // A leader that cannot apply an entry, because of a damaged value, needs this thread to
+        // heal its keys, or to hand the leadership over.
         stop.is_set() || core.leader() == Some(*id) && store.damage.blocked().is_some()
     }
 

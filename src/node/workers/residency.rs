@@ -1,10 +1,11 @@
-//! The apply thread's part in tiering, by which a node keeps only its hot values in memory.
+//! The apply thread's part in tiering, by which a node keeps only its hot values in memory, and the
+//! *cold* ones on disk.
 //!
 //! The [`ResidencyPolicy`] decides which values to load or drop. A value can leave memory only
 //! after a snapshot has written it to the disk. The snapshot then returns a *stub* for it, a short
 //! record with its position, which replaces the value. Until then, new values count in a *write
 //! buffer*, and entries wait while that is full. This file runs the policy's steps, begins the
-//! node's snapshots, and passes their stubs back.
+//! node's snapshots (also without tiering), and passes their stubs back.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -21,8 +22,9 @@ use crate::search::indexer;
 use crate::state::queues::SnapshotWork;
 use crate::state::shared::Shared;
 
-/// The replica gets a new measurement whenever the applied entries reach the write buffer's size
-/// divided by this. Until then it counts them twice, and writes would wait for the next heartbeat.
+/// The Raft replica, which admits writes, gets a new measurement of the store whenever the applied
+/// entries reach the write buffer's size divided by this. Until then it counts them twice, and
+/// writes would wait for the next heartbeat.
 const MEASURE_PART: u64 = 16;
 
 /// A node whose values are forced to be cold, for tests, rests after a snapshot that took longer

@@ -1,5 +1,6 @@
 //! The `archive_` fields of INFO. They tell an operator whether the archive, the continuous copy of
-//! the log and its snapshots, is up to date and can be restored.
+//! the log and its snapshots, is up to date and can be restored. The archive's *head* is the object
+//! that says which entries it has.
 
 use std::time::Duration;
 

@@ -1,7 +1,8 @@
 //! A cluster may have several Raft groups, each of which owns some hash slots. A node knows the
-//! other groups only from its log's layout and from the descriptions that they gossip. This file
-//! merges both into a [`GroupView`] for each group, and shows the views as SLOTS LIST and as the
-//! section Groups of INFO.
+//! other groups from two sources: the *layout*, which is the table of groups and slot owners in its
+//! own group's log, and the descriptions that the groups gossip. This file merges both into a
+//! [`GroupView`] for each group, and shows the views as SLOTS LIST and as the section Groups of
+//! INFO. That section also counts the transactions across groups.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -28,10 +29,11 @@ const DOUBT_MS: u64 = 2_000;
 pub struct GroupView {
     pub number: GroupId,
     pub is_own: bool,
-    /// `serving`, `silent`, `leaderless`, `unconfirmed`, `replaced` or `removed`.
+    /// `serving`, `silent`, `leaderless`, `unconfirmed` (restored, and may have missed slot moves),
+    /// `replaced` (by a restored copy) or `removed`.
     pub state: &'static str,
     pub slots: SlotSet,
-    /// The latest epoch of the group's slots.
+    /// The latest epoch of the group's slots. A slot's epoch rises when the slot moves.
     pub epoch: u64,
     pub keys: u64,
     /// The last entry that the describing member had applied.
@@ -42,6 +44,7 @@ pub struct GroupView {
     pub members: Vec<(NodeId, String)>,
     /// The members that the others do not hear.
     pub away: Vec<NodeId>,
+    /// The group's standbys, and the availability zones of its members.
     pub roster: Roster,
     /// The slots that the group has yet to give away, and their destination.
     pub moving: Option<(SlotSet, GroupId)>,
@@ -68,9 +71,11 @@ pub fn groups(shared: &Shared) -> Vec<GroupView> {
         applied: shared.store.applied(),
         ..GroupView::default()
     };
+    // A cluster of one group has no layout.
     let Some(layout) = shared.store.layout() else {
         return Some(own).filter(|_| !shared.is_outside()).into_iter().collect();
     };
+    // The gossip that the thread `groups` has collected.
     let picture = shared.groups.picture.lock().clone();
     let report = picture.as_ref().map_or(&layout.owners, |picture| &picture.owners);
     // The source of a move gives slots away before this group owns them. Tools wait for the
@@ -115,7 +120,7 @@ pub fn groups(shared: &Shared) -> Vec<GroupView> {
 }
 
 impl GroupView {
-    /// Takes the state and the current move from the group's own layout.
+    /// Takes the state and the current move (the `order`) from the described group's own layout.
     fn follow(&mut self, layout: &Layout, waits_for: &str) {
         self.state = state(&layout.ownership, self.leader);
         self.moving = layout.order.map(|order| (layout.ordered(), order.to));
@@ -136,7 +141,7 @@ fn state(ownership: &Ownership, leader: Option<NodeId>) -> &'static str {
     }
 }
 
-/// The deciding group of each transaction that is in doubt in this node's group.
+/// For each transaction that is in doubt in this node's group, the group that decides its commit.
 pub fn doubts(shared: &Shared) -> Vec<GroupId> {
     let now = shared.store.time().max(shared.core.time());
     shared.store.groups.locks.deciders_awaited_since(UnixTime(now.0.saturating_sub(DOUBT_MS)))

@@ -1,5 +1,6 @@
 //! The fields of INFO's section Persistence that let an operator notice a wrong setting: the state
-//! of the dump file, settings that differ between nodes, and keys that `databases` hides.
+//! of the dump file (the RDB file of SAVE), the encryption keys, settings that differ between nodes
+//! or from their files, and keys that `databases` hides.
 
 use std::sync::atomic::Ordering;
 
@@ -29,8 +30,9 @@ pub fn saves(shared: &Shared, status: &Status, out: &mut String) {
     }
 }
 
-/// Appends the encryption keys in use, the findings of the thread `settings`, and the refused
-/// links.
+/// Appends the keys that encrypt backups and the archive, whether the cluster has recorded this
+/// node's settings, the differences that the thread `settings` has found, the renamed commands, and
+/// the refused links to other nodes.
 pub fn fields(shared: &Shared, out: &mut String) {
     // Until the node knows its encryption keys, it must not tell `nodesync backup` that there are
     // none.

@@ -1,6 +1,9 @@
 //! Clients of Redis Cluster route commands by CLUSTER SLOTS, SHARDS and NODES. This file presents
 //! each Raft group to them as a shard with one master and its replicas. Each shard needs a master
 //! at all times, so without a leader this file picks the member that will serve best.
+//!
+//! A *standby* is a member that has all data, but never votes or leads. Among the other members,
+//! the live one with the highest id is next to lead.
 
 use std::time::Duration;
 
@@ -19,7 +22,8 @@ pub fn answer(shared: &Shared, query: ShardQuery) -> Reply {
         return Reply::error("ERR This instance has cluster support disabled");
     }
     let groups = groups(shared);
-    // Without its number a new group knows neither its names nor the owners of the slots.
+    // A new group that has not entered its cluster yet has no number. So it knows neither its names
+    // nor the owners of the slots.
     let Some(own) = groups.iter().find(|group| group.is_own) else {
         return Reply::error("LOADING this group has not entered its cluster yet");
     };
@@ -68,8 +72,9 @@ fn master(shared: &Shared, status: &Status, nodes: &[ShardNode], groups: &[Group
     // node-redis connects to every master first, so a dead master would keep it from the serving
     // group too.
     let hears_serving_group = groups.iter().any(|group| !group.is_own && group.state == "serving");
-    // During an election this node holds requests for the next leader, and eventual writes need no
-    // majority. In each case this node is a better master than the last leader, which is gone.
+    // With a majority, this node holds requests during an election for the next leader. Under
+    // eventual consistency, writes need no majority. In each case this node is a better master than
+    // the last leader, which is gone.
     if status.quorum || shared.config.consistency == Consistency::Eventual || hears_serving_group {
         // A standby names a voter instead. Otherwise clients would stay with the standby, which may
         // be far away.
@@ -143,7 +148,8 @@ fn own_node(shared: &Shared, status: &Status) -> ShardNode {
 
 fn peer_node(shared: &Shared, peer: &PeerStatus, silent: NodeHealth) -> ShardNode {
     let (host, port) = address(shared, peer.id);
-    // Clients must not read from a standby whose data get older and older.
+    // Clients must not read from a standby whose data get older and older: an outgrown one takes no
+    // more entries, for lack of memory.
     let condition = match (peer.alive, peer.voter && !peer.is_outgrown) {
         (false, _) => silent,
         (true, false) => NodeHealth::Loading,

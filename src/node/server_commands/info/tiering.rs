@@ -1,5 +1,6 @@
-//! The figures of tiering (values that live only on disk) and of the repair of damaged values. INFO
-//! and the live web page both take them from [`figures`], so the two always agree.
+//! The figures of tiering and of the repair of damaged values. With tiering, *cold* values live
+//! only on disk: a *demotion* drops a value from memory, and a *promotion* brings it back. INFO and
+//! the live web page both take the figures from [`figures`], so the two always agree.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 

@@ -95,7 +95,8 @@ pub fn execution_stats(shared: &Shared, _: &Status, out: &mut String) {
     shared.executions.for_each_field(&mut |name, value| line(out, name, value));
 }
 
-/// Appends the time that strong writes spend in each of their [stages](crate::monitoring::stages).
+/// Appends the time that writes through the Raft log spend in each of their
+/// [stages](crate::monitoring::stages).
 pub fn stage_stats(shared: &Shared, _: &Status, out: &mut String) {
     for (name, times) in shared.core.stages.all() {
         let (count, micros) = times.totals();
