@@ -3,6 +3,7 @@
 //! Each group owns some of the hash slots, and a client may send any command to any node. This
 //! crate takes a command to the groups that own its keys, serves such commands for other nodes,
 //! runs transactions across groups, and moves slots. `docs/internals/groups.md` has the protocols.
+//! This file has the crate's event loop, [`Groups::work`].
 //!
 //! # How it runs
 //!
@@ -140,7 +141,7 @@ pub enum GroupInput {
     Unsent(u64),
     /// The link to this address has ended. Calls on it may have arrived, and get no response.
     LinkLost(String),
-    /// The answer to [`GroupNode::ask`].
+    /// The local replica's answer to [`GroupNode::ask`], with the ticket (the id) of that request.
     Answer(Ticket, Answer),
     /// The end of a job of [`GroupNode::submit`].
     JobEnded(Ticket, JobEnd),
@@ -148,7 +149,7 @@ pub enum GroupInput {
     Searched(Ticket, SearchEnd),
     /// A job of [`GroupNode::load`] has ended.
     Loaded,
-    /// A transaction of [`GroupNode::speculate`] has had its run.
+    /// The script runner has finished one run of a transaction of [`GroupNode::speculate`].
     Speculated(Ticket, Box<Speculation>),
     /// These keys have got elements. [`GroupNode::watch_filled`] starts these inputs.
     Filled(Vec<Key>),
@@ -361,7 +362,8 @@ impl Groups {
         self.gateway.has_parked_calls() || !self.coordinator.will_look_at_locks()
     }
 
-    /// True if the watched locks have changed since the latest [`Groups::work`].
+    /// True if the store's transaction locks have changed since the latest [`Groups::work`], and
+    /// that change must cause a turn.
     pub fn lags(&self, store: &Store) -> bool {
         self.watches_locks() && self.coordinator.lags(store.groups.locks.revision())
     }

@@ -1,8 +1,10 @@
-//! This crate does no I/O and reads no clock, so that the simulator can run it. [`GroupNode`] is
-//! the trait through which it reaches everything else: the store, the node's threads, and the links
-//! to other nodes. A server implements the trait with sockets, the simulator with events.
+//! This crate connects a node to the other Raft groups of its cluster. It does no I/O and reads no
+//! clock, so that the simulator can run it. [`GroupNode`] is the trait through which it reaches
+//! everything else: the store, the node's threads, and the links to other nodes. A server
+//! implements the trait with sockets, the simulator with events.
 //!
-//! The file also has the settings and reports that cross this boundary.
+//! The file also has the settings and reports that cross this boundary. A *call* is a request to
+//! another node, or to this node itself. A *ticket* is an id that pairs a request with its result.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -47,7 +49,7 @@ pub(super) enum Origin {
 pub struct GroupSettings {
     /// This node's id.
     pub id: NodeId,
-    /// This node's boot number.
+    /// This node's boot number, which keeps request ids unique across restarts.
     pub boot: u64,
     /// The longest time that a command waits without progress.
     pub request_timeout: Duration,
@@ -62,8 +64,8 @@ pub struct GroupSettings {
     /// The address of a node of the cluster that this group is to enter. Unused once it has
     /// entered.
     pub extends: Option<String>,
-    /// The most records in one batch of a move, unless a single slot has more. This bounds the time
-    /// in which no group serves them.
+    /// The most records in one batch of a slot move, unless a single slot has more. This bounds the
+    /// time in which no group serves them.
     pub portion_records: u64,
     /// The most bytes in one batch of a move, unless a single slot has more.
     pub portion_bytes: u64,
@@ -73,15 +75,16 @@ pub struct GroupSettings {
     pub short_value_bytes: usize,
     /// The longest time for which a backup holds back the writes of a group, if commits are fast.
     pub hold_lease: Duration,
-    /// From this many undecided blind writes across groups on, further ones wait to share a
-    /// transaction.
+    /// From this many undecided blind writes (such as MSET, which read nothing) across groups on,
+    /// further ones wait to share a transaction.
     pub siblings_min: usize,
 }
 
 /// The sizes of streamed replies.
 #[derive(Clone, Copy, Debug)]
 pub struct StreamingSizes {
-    /// A larger outcome stays at its owner, and is streamed. At least the size of an `Outcome`.
+    /// A larger command result stays at the node that has computed it, and is streamed. At least
+    /// the size of an `Outcome`.
     pub bytes_min: usize,
     /// The most bytes of a reply that one call fetches.
     pub window_bytes_max: usize,
@@ -127,9 +130,9 @@ pub struct GroupStatus {
     pub leader: Option<NodeId>,
     /// The members that this node does not hear.
     pub away: Vec<NodeId>,
-    /// The group's standbys and zones.
+    /// The group's standbys (members that never vote) and availability zones.
     pub roster: Roster,
-    /// The group's feature level.
+    /// The group's feature level: the newest format that all its members understand.
     pub level: Level,
     /// The bytes of memory that the group has left for data.
     pub free_memory: u64,
@@ -180,7 +183,7 @@ pub struct TransactionReport<'a> {
     /// The stored names of the transaction's keys.
     pub keys: &'a BTreeSet<Key>,
     /// The number of groups that own the keys. It is 1 for commands that became a transaction
-    /// because of a lock or a frozen slot.
+    /// because of a lock, or a slot that a move has frozen.
     pub groups: usize,
     /// The number of client requests that have shared the transaction.
     pub requests: usize,
@@ -242,21 +245,24 @@ pub trait GroupNode {
     /// answer is already on its way.
     fn cancel(&mut self, handle: RequestHandle) -> Option<Answer>;
 
-    /// Checks that `len` bytes of undrained eventual writes, up to the version `newest`, may enter
-    /// the log together with a command that depends on them.
+    /// Checks that `len` bytes of eventual writes, up to the version `newest`, may enter the log
+    /// together with a command that depends on them. An eventual write is acknowledged by one node,
+    /// and *drained* into the log later.
     ///
     /// # Errors
     /// The reason why the writes may not enter the log now.
     fn admit_merges(&self, newest: Version, len: usize) -> Result<(), Rejected>;
 
-    /// True once this node holds no eventual write and no lock for the frozen slots, and will take
-    /// none. Until then, ask again.
+    /// True once this node holds no eventual write and no lock for these slots, and will take none.
+    /// Until then, ask again. A move has frozen the slots at the log index `freeze`.
     fn drain(&mut self, freeze: Index, slots: SlotRange) -> bool;
 
-    /// Hands a job to the node's script runner. Its end comes as an input.
+    /// Hands a job (a connection's script commands) to the node's script runner. Its end comes as
+    /// an input.
     fn submit(&mut self, ticket: Ticket, job: Job);
 
-    /// Hands a transaction to the node's script runner for one run. It comes back as an input.
+    /// Hands a transaction to the node's script runner, which runs its scripts once without
+    /// applying their writes. It comes back as an input.
     fn speculate(&mut self, ticket: Ticket, speculation: Box<Speculation>);
 
     /// Drops the suspended script of a transaction whose attempt is aborted.
@@ -265,7 +271,8 @@ pub trait GroupNode {
     /// Hands a job to a search thread. Its end comes as an input.
     fn search(&mut self, ticket: Ticket, job: SearchJob);
 
-    /// Hands a job to a reader thread. Its end comes as an input.
+    /// Hands a job to a reader thread, which may read the disk or compute for long. Its end comes
+    /// as an input.
     fn load(&mut self, job: ReaderJob);
 
     /// Takes the report on a transaction that this node has coordinated.
@@ -276,8 +283,8 @@ pub trait GroupNode {
     /// it is to pop.
     fn watch_filled(&mut self);
 
-    /// For each node of another group in this key's queue: how many blocked clients of this group
-    /// are ahead of it.
+    /// For each node of another group that waits in this key's queue of blocked pops: how many
+    /// blocked clients of this group are ahead of it.
     fn rivals_of_callers(&self, key: &Key, queue: u32) -> Vec<u64>;
 
     /// True if this group's own nodes pop from the queue, and leave no turn to another group.
@@ -311,7 +318,7 @@ pub trait GroupNode {
     /// first.
     fn watch_changes(&mut self);
 
-    /// Calls `read` with the node's feed.
+    /// Calls `read` with the node's feed: the recent changes of keys, which `CHANGES` serves.
     fn read_feed(&self, read: &mut dyn FnMut(&Feed));
 
     /// The channels or patterns of a query that have subscribers at this node, each with their

@@ -1,10 +1,14 @@
-//! Coordinates a backup of all groups at one instant, at the node that the client has asked.
+//! Coordinates a backup of all Raft groups at one instant, at the node that the client has asked.
 //!
 //! The coordinator probes all groups, lets each *hold* back its writes and take a snapshot,
 //! releases them, and lets them write the snapshots. It then streams the snapshots to a
 //! [`BackupReader`], as one file. Each of these steps is a *round*, which begins when all calls of
 //! the previous round have ended. A failed attempt is repeated after a pause, unless the file has
 //! begun.
+//!
+//! A standby (a member that never votes) may be far away, and its round trips would prolong the
+//! hold. So it asks its leader to do the hold and the release, a *cut*. This file has the leader's
+//! side of that too.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -52,8 +56,8 @@ pub enum BackupDelivery {
     Piece(Bytes),
     /// The file is complete.
     End,
-    /// The node's own snapshot must suffice: there is no other group, or one is below feature level
-    /// 8 and cannot be held. Nothing follows.
+    /// The node's own snapshot must suffice: there is no other group, or one is too old to be held
+    /// (below feature level 8). Nothing follows.
     OwnGroupOnly,
     /// The backup has failed for this reason. Nothing follows.
     Failed(String),
@@ -83,7 +87,7 @@ struct Backup {
     trouble: Option<AttemptEnd>,
     /// The time at which the next round is due.
     resume_at: Now,
-    /// True once the backup has asked for a piece in this turn of the thread.
+    /// True once the backup has asked for a piece in this turn of the event loop.
     has_read: bool,
     /// The members that have held their groups, until their snapshots are read.
     members: BTreeMap<GroupId, HoldingMember>,
@@ -95,8 +99,11 @@ enum BackupRound {
     /// A ReadIndex in each group. It finds a group that is down before any client's writes are
     /// held.
     Probe,
+    /// One member of each group holds back the group's writes, and takes a snapshot.
     Hold,
+    /// The groups take writes again. A standby waits here for its leader's cut.
     Release,
+    /// The members complete their snapshots by `Cut`'s resolutions, and write them to disk.
     Write(Manifest),
     Read {
         /// The groups whose snapshots are not read yet, the next one last.
@@ -480,7 +487,7 @@ fn groups(cx: &Context<'_>) -> Vec<GroupId> {
     cx.hints.layout().iter().flat_map(|layout| layout.groups.keys().copied()).collect()
 }
 
-/// The feature level that a group is known to have.
+/// The feature level (the newest format that all members understand) that a group is known to have.
 fn level(cx: &Context<'_>, group: GroupId) -> Option<Level> {
     if group != cx.hints.own() {
         return cx.hints.level(group);
@@ -496,7 +503,8 @@ fn origin(cx: &Context<'_>) -> Option<GroupId> {
     groups(cx).into_iter().all(knows_origins).then(|| cx.hints.own())
 }
 
-/// Fails unless each group is known to have the feature level of long claims.
+/// Fails unless there are several groups, and each is known to have the feature level of cluster
+/// backups.
 fn check_levels(cx: &Context<'_>) -> Result<(), AttemptEnd> {
     let level = |group| level(cx, group);
     let groups = groups(cx);

@@ -1,7 +1,10 @@
-//! A backup takes each group's snapshot at one instant, when transactions and slot moves may be
-//! half done. This file checks that the groups' states form a whole cluster. It then computes each
-//! group's *resolution*: the commits and the slot handover, known from other groups, that complete
-//! its snapshot.
+//! A backup takes each Raft group's snapshot at one instant, when transactions and slot moves may
+//! be half done. This file checks that the groups' states form a whole cluster. It then computes
+//! each group's *resolution*: the commits and the slot handover, known from other groups, that
+//! complete its snapshot. It also lists the groups and their slots in the backup's *manifest*.
+//!
+//! A `HeldGroup` is a group's state at that instant. Its *layout* is its log's record of the
+//! groups, the slot owners, and the move under way.
 
 use std::collections::BTreeMap;
 
@@ -29,6 +32,8 @@ impl Cut {
         committed.dedup();
         let (mut entries, mut resolutions) = (Vec::new(), BTreeMap::new());
         for (&group, HeldGroup { layout, index, .. }) in all {
+            // If the source of a move has given the slots away already, they belong to this group,
+            // although its own log may not say so yet.
             let source = layout.arriving.and_then(|arriving| all.get(&arriving.from));
             let giver = source.and_then(|source| gossip_report(source));
             let giver = giver.filter(|report| layout.after(report).held() != layout.held());
@@ -36,8 +41,8 @@ impl Cut {
             entries.push(ManifestEntry { group, index: *index, slots, len: 0 });
             resolutions.insert(group, Resolution { giver, committed: committed.clone() });
         }
-        // The metadata group comes first. While that role moves, no group has it, and the latest
-        // copy is as good.
+        // The metadata group (the owner of users, libraries and index definitions) comes first.
+        // While that role moves, no group has it, and the latest copy is as good.
         entries.sort_by_key(|entry| {
             let layout = &all[&entry.group].layout;
             std::cmp::Reverse((layout.keeps_metadata(), layout.metadata_version()))

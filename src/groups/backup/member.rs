@@ -1,8 +1,10 @@
-//! One group's side of a backup of all groups. The called member *holds* back the group's writes
-//! with a leased claim in the log, takes a snapshot, and releases the claim. It keeps the snapshot
-//! until the coordinator has read it.
+//! One Raft group's side of a backup of all groups at one instant. The *coordinator*, the node that
+//! makes the backup, calls one member of each group. That member *holds* back the group's writes
+//! with a *claim*: a log entry that reserves all keys for a short lease. It takes a snapshot, and
+//! releases the claim. It then writes the snapshot, and keeps it until the coordinator has read it.
 //!
-//! The snapshot is not replicated: if the member dies, the attempt fails.
+//! The snapshot counts only if the release is the very next log entry after the claim. It is not
+//! replicated: if the member dies, the attempt fails.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -72,8 +74,8 @@ enum BackupStage {
 }
 
 impl BackupMember {
-    /// Serves one step of a backup, with `ticket` for any proposal. Returns the response if there
-    /// is one already.
+    /// Serves one step of a backup. `ticket` identifies any proposal in `answered`. Returns the
+    /// response if there is one already.
     pub fn serve(
         &mut self,
         cx: &mut Context<'_>,
@@ -166,7 +168,8 @@ impl BackupMember {
         None
     }
 
-    /// Takes the shell's answer, if it is for a backup. Returns the response that is due then.
+    /// Takes the replica's answer to a proposal, if it is for a backup. Returns the response that
+    /// is due then.
     pub fn answered(
         &mut self,
         cx: &mut Context<'_>,

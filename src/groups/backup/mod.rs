@@ -12,8 +12,8 @@
 //! entry after its hold, all groups were in their held states at one instant. That proof needs no
 //! clock: the claim's lease only bounds the wait of clients if the coordinator dies.
 //!
-//! A standby may be far away, so its leader does the hold and the release. The standby does the
-//! remaining steps.
+//! A standby (a member that never votes) may be far away, so its leader does the hold and the
+//! release. The standby does the remaining steps.
 //!
 //! | file | idea |
 //! |---|---|

@@ -1,6 +1,7 @@
-//! A client of this node may block, as in BLPOP, on a key of another group. This file asks that
-//! group to watch the key, and passes on its reports. `watchers` is the other end. A *want* is the
-//! kind of element that a blocked client waits for.
+//! A client of this node may block, as in BLPOP, on a key of another Raft group. This file asks
+//! that group to watch the key, and passes its reports to the blocked clients, which then pop as
+//! usual. `watchers` is the other end. A *want* is the kind of element that a blocked client waits
+//! for.
 //!
 //! One member of each group remembers this node's wants, so a call carries only their changes. The
 //! member holds the latest call until a key has elements, or for [`HOLD`]. So any number of idle
@@ -27,7 +28,7 @@ const PAUSE_MIN: Duration = Duration::from_millis(5);
 #[derive(Debug, Default)]
 pub(crate) struct RemoteWaits {
     groups: BTreeMap<GroupId, GroupWaits>,
-    /// The calls to older groups, which keep no wants.
+    /// The calls to groups that are too old to remember wants: one call for each key.
     watches: Watches,
     last_number: u64,
 }

@@ -1,7 +1,7 @@
-//! Clients of other groups' nodes may block, as in BLPOP, on this group's keys. This file watches
-//! the keys for those nodes, and reports elements to them in the order in which their clients began
-//! to wait. `remote_waits` is the other end. A *want* is the kind of element that a client waits
-//! for.
+//! Clients of other Raft groups' nodes may block, as in BLPOP, on this group's keys. This file
+//! watches the keys for those nodes (the *watchers* or *callers*), and reports elements to them in
+//! the order in which their clients began to wait. `remote_waits` is the other end. A *want*
+//! (`Awaited`) is the kind of element that a client waits for: of a list, a sorted set or a stream.
 //!
 //! A node's call is held until there is a report. A report ends the watch of its key, and the node
 //! then pops. No element is taken here, so a lost report loses no data.
@@ -39,7 +39,7 @@ enum WatcherId {
     /// A node behind a link. A link delivers calls in order, but may lose some when it ends, so a
     /// new link starts without wants.
     Link(LinkId),
-    /// A program below level 8, whose wants last for one call.
+    /// A node of a version below feature level 8, whose wants last for one call.
     Once(u64),
 }
 
@@ -55,9 +55,9 @@ pub(crate) struct Watchers {
     /// not pop after all.
     rechecks: VecDeque<(Now, Key)>,
     reservations: BTreeMap<Key, KeyReservation>,
-    /// The streams whose entries a reader thread is counting.
+    /// The streams that are partly on disk (*cold*), and whose entries a reader thread is counting.
     cold_counts: Vec<ColdCount>,
-    /// The revision of the store's layout at the latest check.
+    /// The revision of the store's layout (its record of slot owners) at the latest check.
     revision: u64,
     last_number: u64,
 }
@@ -112,7 +112,8 @@ impl Watchers {
             .map(|earlier| (earlier, Body::Elements { filled: Vec::new(), elsewhere: Vec::new() }))
     }
 
-    /// Holds the call of a program below level 8 until a key has an element, or until this time.
+    /// Holds the call of a node below feature level 8 until a key has an element, or until this
+    /// time.
     pub fn add_once(
         &mut self,
         node: &mut dyn GroupNode,

@@ -1,3 +1,4 @@
+//! A *call* is a request from another node, which arrives on a connection between nodes (a *link*).
 //! Many long calls at once could exhaust the receiver's memory. So a link reads a long call only
 //! after the call has reserved working memory, the node's budget for requests under way. Until then
 //! the bytes wait at the caller, which has already reserved memory for its client's request.

@@ -1,12 +1,18 @@
-//! Delivers a request (a *call*) to another group, although any of its members may be down or slow.
+//! Delivers a request (a *call*) to a Raft group, although any of its members may be down or slow.
 //!
 //! A call goes to one member after the other until one has a result. Each transmission is a *copy*,
 //! with its own number. The next member gets a copy only if the last one has refused or is silent.
-//! A member that reports progress is not silent, so a slow call runs once. A call never goes to
-//! another group: only the group that may have done it can say that it has not.
+//! Before that, a *probe* asks a silent member whether it still executes the copy, so a slow call
+//! runs once. A call never goes to another group: only the group that may have done it can say that
+//! it has not.
 //!
-//! A call without a result is *not done* if each copy was refused or never left. Otherwise its
-//! result is *unknown*.
+//! A call without a result is `Unserved`. It is *not done* (`Rejected`) if each copy was refused or
+//! never left. Otherwise its result is `Unknown`.
+//!
+//! A member does not send a long response, but *offers* it. The call then stays open while
+//! `routing/fetches.rs` fetches the response.
+//!
+//! The file also has [`Context`], through which all other parts of the crate make their calls.
 
 pub(crate) mod long_calls;
 pub(crate) mod offers;
@@ -43,7 +49,8 @@ pub(crate) const OWN: &str = "";
 /// time.
 const SILENCE_MAX: Duration = Duration::from_millis(500);
 
-/// Only one member has a kept reply, so the call for its next window waits this much longer.
+/// A long reply stays at one member (`gateway/kept_replies.rs`), so the call for its next piece
+/// waits this much longer.
 const WINDOW_WAIT_MS: u64 = 1_500;
 
 /// A long call gets extra time, as if it travelled at this many bytes per microsecond.
@@ -129,8 +136,8 @@ pub(crate) struct Context<'a> {
 }
 
 impl Context<'_> {
-    /// Calls a group, in a form that its feature level knows. This node itself answers for its own
-    /// group.
+    /// Calls a group, in a form that its feature level (the newest format that all its members
+    /// understand) knows. This node itself answers for its own group.
     pub fn call(&mut self, group: GroupId, call: Call, purpose: Purpose, deadline: Now) {
         let call = older_calls::downgrade(call, || self.hints.reached_rules(group));
         let (to, addresses) = if group == self.hints.own() {
@@ -185,7 +192,7 @@ impl Context<'_> {
         self.node.server_info().config.notifies_keyspace()
     }
 
-    /// True if a transaction can take messages into the log of this node's group.
+    /// True if a transaction can take pub/sub messages into the log of this node's group.
     pub fn can_log_messages(&self) -> bool {
         let own = self.hints.own();
         self.hints.has_several_owners()
@@ -194,7 +201,8 @@ impl Context<'_> {
             && self.has_leader()
     }
 
-    /// A unique id for a write. It must be used for the very next call.
+    /// A unique id for a write, by which the called group's log drops further copies. It must be
+    /// used for the very next call.
     pub fn next_id(&mut self) -> ForeignId {
         self.calls.last_seq += 1;
         let GroupSettings { id, boot, .. } = self.settings;
@@ -207,7 +215,8 @@ impl Context<'_> {
         }
     }
 
-    /// The id of this group's log; 0 before it has a layout.
+    /// The id of this group's log; 0 before the group has a layout, its record of the cluster's
+    /// groups.
     pub fn own_log(&self) -> u64 {
         self.hints.layout().and_then(|layout| layout.id_of(layout.own)).unwrap_or(0)
     }
@@ -248,6 +257,7 @@ pub(crate) struct Calls {
     agenda: BTreeSet<(Now, u64)>,
     last_number: u64,
     last_seq: u64,
+    /// The sequence numbers of the open writes. The lowest one is the `floor` of the next id.
     open_seqs: BTreeSet<u64>,
     /// Copies to send: address, number, bytes.
     pub outbox: Vec<(String, u64, Bytes)>,

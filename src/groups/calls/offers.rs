@@ -1,9 +1,13 @@
-//! A long response would block its link, and its caller may have no memory for it. So the called
-//! node keeps the response and sends only an *offer* with its length. The caller then fetches it in
-//! pieces (`routing/fetches.rs`), between the link's short responses.
+//! A long response to another node's request (*call*) would block their link, and the caller may
+//! have no memory for it. So the called node keeps the response and sends only an *offer* with its
+//! length. The caller then fetches it in pieces (`routing/fetches.rs`), between the link's short
+//! responses.
 //!
 //! A waiting response shares its values with the store, so it costs little. It is encoded only when
 //! its caller asks for the first piece.
+//!
+//! The file also measures responses, and shortens one that is too long even to fetch: the longest
+//! command results (*outcomes*) become errors.
 
 use bytes::Bytes;
 use nodesync_base::clock::Now;

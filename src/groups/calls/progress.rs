@@ -1,7 +1,10 @@
-//! A caller cannot tell a slow call from a dead member by silence alone, and a second copy of a
-//! slow call would double the work. So before it repeats a call at another member, the caller
-//! *probes* the first member, which reports the calls that it still executes. One probe covers all
-//! calls to that member. This file keeps the reports.
+//! A request to another Raft group (a *call*) is sent to one member after the other while they are
+//! silent. Each transmission is a *copy*. After the last member the first has its turn again, and a
+//! second copy would double its work if it is merely slow.
+//!
+//! So the caller *probes* silent members, and each reports the copies that it still executes. This
+//! file keeps the latest reports, so that a member gets no second copy while it may execute the
+//! first. It also limits the rate of probes: one probe covers all calls to its member.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

@@ -1,8 +1,9 @@
-//! Some data is too long for one response, so a node of another group pulls it from this member,
+//! Some data is too long for one response, so another node (the *reader*) pulls it from this node,
 //! one piece (*window*) at a time. Responses can get lost, and readers can die. A stream therefore
 //! keeps its latest window until the reader confirms it, and closes when its lease ends.
 //!
-//! A stream's source only supplies the next window. There are three kinds of source:
+//! A stream's source only supplies the next window. There are three kinds of source, each with its
+//! own variants of `Call` to read and to close:
 //!
 //! | source | file | read | close |
 //! |---|---|---|---|
@@ -58,7 +59,8 @@ impl Window {
 /// The reason why a read gets no window.
 #[derive(Debug)]
 pub(crate) enum NoWindow {
-    /// A reader thread is preparing the window. The gateway keeps the call, and reads again later.
+    /// A background thread is preparing the window. The gateway, which serves calls, keeps the call
+    /// and reads again later.
     Pending,
     /// The source responds with this body instead, and stays at its offset.
     Answered(Body),

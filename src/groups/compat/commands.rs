@@ -1,7 +1,7 @@
-//! During a rolling upgrade, the group that owns a key may be at a lower feature level than the
-//! client's group, and its log must get no command that a member cannot read. A connection checks
-//! commands only against its own group's level. This file checks and rewrites them for another
-//! level.
+//! During a rolling upgrade, the Raft group that owns a key may be at a lower *feature level* (the
+//! newest format that all its members understand) than the client's group. Its log must get no
+//! command that a member cannot read, but a connection checks commands only against its own group's
+//! level. This file checks and rewrites commands and scripts for another level.
 //!
 //! Both ends check, because either may run an older program that checks nothing. The caller uses
 //! the level that it has heard from the owner.
@@ -33,7 +33,8 @@ pub fn downgraded(commands: &[u8], level: Level) -> Vec<u8> {
     encoded
 }
 
-/// Rewrites a script job for a group at this level, and keeps back the steps that cannot go there.
+/// Rewrites a job (a connection's script commands, its *steps*) for a group at this level, and
+/// keeps back the steps that cannot go there.
 pub fn downgrade_job(job: &mut Job, level: Option<Level>) {
     if let Some(level) = level.filter(|level| *level < Level::NEWEST) {
         job.downgrade(level);

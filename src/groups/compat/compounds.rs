@@ -1,6 +1,7 @@
-//! Version 0.3 sends several transactions of a pipeline as one job, a *compound*. This version does
-//! not execute compounds, but declines them, as their protocol allows. The caller then sends the
-//! same commands in the ordinary way.
+//! A *job* is a list of commands (*steps*) that a node sends to the script runner of another Raft
+//! group. Version 0.3 sends several transactions of a pipeline as one job, a *compound*, which has
+//! `Guard` steps. This version does not execute compounds, but declines them, as their protocol
+//! allows. The caller then sends the same commands in the ordinary way.
 
 use nodesync_protocol::{Job, JobStep, Reply};
 

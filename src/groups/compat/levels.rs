@@ -1,5 +1,7 @@
-//! A node must sometimes call a group whose feature level it has not heard by gossip. This file has
-//! the lower bounds that hold anyway, because the cluster's layout could not exist without them.
+//! A Raft group's *feature level* is the newest format that all its members understand. A node must
+//! sometimes call a group whose level it has not heard by gossip. This file has the lower bounds
+//! that hold anyway, because the cluster's *layout* (the logged record of its groups and slot
+//! owners) could not exist without them.
 
 use nodesync_base::types::groups::Layout;
 use nodesync_base::types::{GroupId, Level};
@@ -11,7 +13,8 @@ pub const KNOWN_TO_ALL: Level = Level::GROUPS;
 
 /// The level that all groups had to reach for this layout, if there is one.
 pub fn implied_by(layout: &Layout) -> Option<Level> {
-    // A group leaves only once all groups have `Rules::has_group_removal`.
+    // A group leaves only once all groups have `Rules::has_group_removal`, which comes with the
+    // level named `BOUNDS`.
     layout.has_removals().then_some(Level::BOUNDS)
 }
 

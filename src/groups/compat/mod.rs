@@ -1,7 +1,9 @@
-//! The code that exists only to serve or to call released versions in other groups.
+//! The code that exists only for rolling upgrades, when other Raft groups run older released
+//! versions.
 //!
-//! A node serves every call that a released version sends, and sends a group only the calls that
-//! its feature level knows. No file here makes a call: each returns the older form to its user.
+//! A node serves every request (*call*) that a released version sends. It sends a group only the
+//! calls that the group's *feature level*, the newest format that all its members understand,
+//! knows. No file here makes a call: each returns the older form to its user.
 //!
 //! | file | for an older group |
 //! |---|---|

@@ -1,5 +1,7 @@
-//! A group at a lower feature level cannot read the newest form of some calls. Callers always build
-//! the newest form, and accept the response to either. This file converts a call before it is sent.
+//! During a rolling upgrade, a Raft group may be unable to read the newest form of a request
+//! between groups (a *call*). Its *feature level* says which forms all its members understand, and
+//! `Rules` has that level's features. Callers always build the newest form, and accept the response
+//! to either. This file converts a call before it is sent.
 
 use nodesync_base::types::Rules;
 
@@ -12,9 +14,10 @@ pub fn downgrade(call: Call, rules: impl Fn() -> Rules) -> Call {
     match call {
         // `polls.rs` asks for the details.
         Call::DescribeInDetail(own) if !rules().has_description_details => Call::Describe(own),
-        // The copy then holds only the kinds of metadata that all groups can read.
+        // The response then holds only the kinds of metadata (such as users) that all groups can
+        // read.
         Call::WholeMetadata if !rules().serves_whole_metadata => Call::Metadata,
-        // The listeners miss the classes in the upper bits.
+        // The listeners miss the classes of keyspace notifications in the upper bits.
         Call::Listen(ListenCall::SubkeyEvents { since, classes, millis })
             if !rules().serves_field_notifications =>
         {

@@ -1,5 +1,7 @@
-//! A group below feature level 10 gossips without details: its standbys and zones (the *roster*),
-//! and the progress of its move. This file polls such a group for them with separate calls.
+//! Raft groups describe themselves to each other by gossip. A group of an older version, below
+//! feature level 10, leaves out two details: its standbys and zones (the *roster*), and the
+//! progress of its slot move. This file polls such a group for them with separate calls, and
+//! records the answers in `Hints`, this node's knowledge of the other groups.
 
 use std::time::Duration;
 

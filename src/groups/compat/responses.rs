@@ -1,6 +1,7 @@
-//! A caller that runs an older version cannot read newer errors, stop reasons or forms of response.
-//! A call does not name its caller's feature level. So this file chooses the form of each response
-//! by the oldest group of the cluster.
+//! During a rolling upgrade, a node of another Raft group may be unable to read newer errors, stop
+//! reasons (why a command was sent back undone) or forms of response. Its request (*call*) does not
+//! name its *feature level*, the newest format that its group understands. So this file chooses the
+//! form of each response by the oldest group of the cluster.
 
 use nodesync_base::codec::ByteForm;
 use nodesync_base::types::{Failure, Outcome, Rejected, Rules, StopReason, Unserved};
@@ -9,7 +10,7 @@ use nodesync_protocol::{ForwardedEnd, Reply};
 use crate::topology::hints::Hints;
 use crate::wire::message::Body;
 
-/// The rules that every group is known to have.
+/// The features that every group is known to have.
 fn common_rules(hints: &Hints) -> Rules {
     let groups = hints.layout().into_iter().flat_map(|layout| layout.groups.keys());
     Rules::if_known(groups.map(|group| hints.reached_level(*group)).min().flatten())
@@ -21,8 +22,9 @@ pub fn may_pack(hints: &Hints) -> bool {
     common_rules(hints).has_long_responses
 }
 
-/// True unless the caller may be too old to fetch a long response. A group that this node has not
-/// heard does not count: it may be down for days, and an old caller only asks again.
+/// True unless the caller may be too old to fetch a long response in pieces. A group that this node
+/// has not heard does not count: it may be down for days, and an old caller only asks again. This
+/// test also decides whether the caller gets the newer errors.
 pub fn may_offer(hints: &Hints) -> bool {
     let groups = hints.layout().into_iter().flat_map(|layout| layout.groups.keys());
     Rules::if_known(groups.filter_map(|group| hints.reached_level(*group)).min()).has_long_responses

@@ -1,6 +1,7 @@
-//! A caller repeats a call at another member if the first one is silent, unless that member reports
-//! progress. A group below feature level 10 reports none. So for such a group, the caller guesses
-//! from the kind of a call whether it is slow.
+//! A node repeats a request to another Raft group (a *call*) at the next member if the first one is
+//! silent, unless that member reports progress. A group of an older version, below feature level
+//! 10, reports none. So for such a group, the caller guesses from the kind of a call whether it is
+//! slow.
 
 use crate::wire::message::Call;
 

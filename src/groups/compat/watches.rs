@@ -1,6 +1,8 @@
-//! A blocked pop, such as BLPOP, may wait for a key in a group below feature level 8. Such a group
-//! does not remember which elements other nodes wait for (their *wants*). So the node makes one
-//! `Watch` call for each key, and the response does not say whether an element has come.
+//! A blocked pop, such as BLPOP, may wait for a key in a Raft group of an older version, below
+//! feature level 8. Such a group does not remember which elements other nodes wait for (their
+//! *wants*). So the node makes one `Watch` call, a long poll, for each key, and the response does
+//! not say whether an element has come. This file tracks those calls, and converts the `Watch`
+//! calls that older nodes send here.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -1,11 +1,12 @@
-//! A reply to a client of another group's node can be too long for one response, and that client
-//! may read slowly. So this node keeps the result (*outcome*) of the command, and responds with a
-//! handle. The caller (`routing/remote_replies.rs`) pulls the rendered reply one piece (*window*)
-//! at a time, and renews a lease while its client is slow.
+//! A reply to a client of another Raft group's node can be too long for one response, and that
+//! client may read slowly. So this node keeps the result (*outcome*) of the command, and responds
+//! with a handle. The client's node, the *caller* (`routing/remote_replies.rs`), pulls the reply as
+//! RESP, one piece (*window*) at a time, and renews a lease while its client is slow.
 //!
-//! A kept outcome mostly shares its values with the store. A *cold* value is on disk, so a reader
-//! thread renders its windows. A *deferred* read has not loaded its values yet, and first waits for
-//! their memory.
+//! A kept outcome mostly shares its values with the store. If the store replaces them, they count
+//! against the working memory (the node's budget for requests), and replies beyond it are dropped.
+//! A *cold* value is on disk, so a background *reader* thread renders its windows. A *deferred*
+//! read has not loaded its values yet, and first waits for their memory.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::mem;
@@ -215,9 +216,9 @@ impl KeptReply {
 }
 
 impl KeptReplies {
-    /// Keeps the long outcomes that have a rendering, and returns the response with their handles.
-    /// If the commands `may_wait` for memory, the response ends before the first outcome that finds
-    /// none.
+    /// Keeps the long outcomes that have a rendering (the shape of their RESP reply), and returns
+    /// the response with their handles. If the commands `may_wait` for memory, the response ends
+    /// before the first outcome that finds none.
     pub fn keep_long(
         &mut self,
         cx: &Context<'_>,

@@ -1,9 +1,11 @@
-//! A Redis Cluster client sends each FUNCTION LOAD, DELETE and RESTORE to the master of every
-//! group, and fails if one of them refuses. But all groups share their libraries, so only the first
-//! copy of the command can succeed.
+//! A Redis Cluster client sends each FUNCTION LOAD, DELETE and RESTORE to the master of every Raft
+//! group, and fails if one of them refuses. But all groups share their libraries: each forwards the
+//! command, as a *job*, to the *metadata group*, which owns them. So only the first copy of the
+//! command can succeed.
 //!
-//! This node therefore remembers the latest successful change, and repeats its reply once for each
-//! calling group. A client that repeats its command at the same node gets Redis's error.
+//! A node of the metadata group therefore remembers the latest successful change, and repeats its
+//! reply once for each calling group. A client that repeats its command at the same node gets
+//! Redis's error.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -20,7 +22,7 @@ use xxhash_rust::xxh3::xxh3_128;
 const WINDOW: Duration = Duration::from_secs(5);
 
 /// The changes of libraries that this node runs for all groups. Cluster clients ask the leaders,
-/// and those call the leader of this group, so one node sees all copies.
+/// and those call the leader of the metadata group, so one node sees all copies.
 #[derive(Debug, Default)]
 pub(crate) struct LibraryRepeats {
     /// For each running job: the digest of its command, and the log id of the calling group.
@@ -40,7 +42,8 @@ struct LatestChange {
 }
 
 impl LibraryRepeats {
-    /// Notes a job that begins.
+    /// Notes a job that begins. `ticket` identifies it at this node, and `id` names the calling
+    /// group.
     pub fn begin(&mut self, ticket: Ticket, id: Option<ForeignId>, job: &Job) {
         match (&job.steps[..], id) {
             _ if !job.forwarded_changes_libraries() => {}

@@ -1,13 +1,16 @@
-//! The receiving end of calls: serves the requests of other groups' nodes, and this node's requests
-//! to its own group.
+//! The receiving end of *calls*, the requests between Raft groups. It serves forwarded reads,
+//! writes and scripts (*jobs*), and the steps of transactions, searches, backups and gossip. A call
+//! comes from another node, or from this node itself.
 //!
 //! Most calls first wait for the local replica, through the node's *shell*: a write for its log
-//! entry, a read for a ReadIndex. A [`Continuation`] says how the call goes on. Work that is slow
-//! or needs the disk goes to a reader thread (`reader_calls`). A call that meets a transaction's
-//! lock waits in `parked_calls`.
+//! entry, a read for a ReadIndex. A *ticket* pairs that request with its answer, and a
+//! [`Continuation`] says how the call goes on. Work that is slow or needs the disk goes to a reader
+//! thread (`reader_calls`). A call that meets a transaction's lock waits in `parked_calls`.
 //!
-//! The gateway never refuses a write because its slot seems to be elsewhere. An earlier copy of the
-//! call may be done, or a later one may still come. Only the log can redirect all copies alike.
+//! A caller sends copies of a call to several members. `Body::Unserved` lets it try the next one,
+//! and `Body::Refused` is final. The gateway never refuses a write because its slot seems to be
+//! elsewhere: an earlier copy may be done, or a later one may still come. Only the log can redirect
+//! all copies alike.
 
 mod kept_replies;
 mod library_repeats;
@@ -73,6 +76,7 @@ const NONSENSE: &str = "the call makes no sense";
 pub(crate) struct Gateway {
     /// The calls that wait for the shell. A later ticket has a later deadline.
     asked: BTreeMap<Ticket, ShellRequest>,
+    /// The scripts and search queries that other threads run.
     jobs: BTreeMap<Ticket, Origin>,
     /// The removals of this group that wait for the handover of its scripts.
     removals: BTreeMap<Ticket, (Origin, Removal, ScriptHandover)>,
@@ -81,7 +85,8 @@ pub(crate) struct Gateway {
     pub replies: KeptReplies,
     parked: ParkedCalls<(Origin, Continuation)>,
     reader_calls: Vec<ReaderCall>,
-    /// The next time to drop the cold outcomes that no caller waits for any more.
+    /// The next time to drop the on-disk (*cold*) command results that no caller waits for any
+    /// more.
     forget_at: Now,
     /// The calls whose next window or part a reader thread is preparing.
     streaming: Vec<(Origin, Call)>,
@@ -92,7 +97,8 @@ pub(crate) struct Gateway {
     pub listeners: ListenSource,
     library_repeats: LibraryRepeats,
     last_ticket: Ticket,
-    /// A feature level that this group has reached. Asking the node for it costs a lock.
+    /// A feature level (the newest format that all members understand) that this group has reached.
+    /// Asking the node for it costs a lock.
     level: Level,
 }
 
@@ -103,6 +109,7 @@ struct ShellRequest {
     handle: RequestHandle,
     deadline: Now,
     then: Continuation,
+    /// True if the request puts the present time into the log, so that overdue keys expire.
     is_after_tick: bool,
 }
 
@@ -202,7 +209,8 @@ impl Gateway {
                 let request = Request::Write(GroupStep::Enter { id, report }.command());
                 self.ask(cx, origin, request, Continuation::Done)
             }
-            // `CHANGES … CLUSTER` also works before a second group brings a layout.
+            // `CHANGES … CLUSTER` also works before a second group brings a layout, the log's
+            // record of groups and slot owners.
             Call::Listen(_) if is_own => self.serve(cx, origin, call),
             // This node has not applied its layout yet, or its address was another group's.
             _ if to == 0 || to != cx.own_log() => Some(Body::Unserved(Rejected::Loading.into())),
@@ -440,6 +448,7 @@ impl Gateway {
         {
             return Some(Body::Unserved(Rejected::OutOfMemory.into()));
         }
+        // A command that is too much work is replaced by one that fails in the log.
         let sizes = AppliedSizes(Some(cx.node.store()));
         let (commands, withheld) = Withheld::split(commands, &decoded, sizes);
         // The log keeps this buffer. Without space for the id after the commands, it would double.
@@ -454,6 +463,7 @@ impl Gateway {
             return self.ask(cx, origin, Request::Read, Continuation::Leave(removal));
         }
         let then = Continuation::Outcomes(withheld, renderings);
+        // A transaction's `finish` may need a value that is damaged on disk, so try it first.
         if cx.node.store().damage.is_known()
             && self.level.rules().has_tiering
             && decoded.iter().any(|command| participant::finishing_step(command).is_some())
@@ -521,8 +531,9 @@ impl Gateway {
         None
     }
 
-    /// Gives a new group its number, if this is the metadata group. Any other group only describes
-    /// itself, so that the newcomer learns which group to ask.
+    /// Gives a new group its number, if this is the metadata group (the owner of users, libraries
+    /// and index definitions). Any other group only describes itself, so that the newcomer learns
+    /// which group to ask.
     fn admit(&mut self, cx: &mut Context<'_>, origin: Origin, newcomer: Group) -> Option<Body> {
         let facts = cx.node.facts();
         let layout = cx.hints.layout();
@@ -750,7 +761,7 @@ impl Gateway {
         None
     }
 
-    /// Ends what is overdue, and gives one scatter read its turn.
+    /// Ends what is overdue, and gives one scatter read (such as KEYS) its turn.
     pub fn tick(&mut self, cx: &mut Context<'_>) {
         let now = cx.node.now();
         while let Some(first) = self.asked.first_entry().filter(|entry| entry.get().deadline <= now)
@@ -856,6 +867,7 @@ fn send_response(cx: &mut Context<'_>, origin: Origin, mut body: Body, may_wait:
         Outcome::Failed(failure) => failure.needs_transaction(),
         outcome => matches!(outcome, Outcome::Elsewhere(_)),
     };
+    // If the caller may have asked the wrong group, the response names the slot owners.
     let is_settled = match &body {
         Body::Outcomes(outcomes) => !outcomes.iter().any(is_misrouted),
         Body::Elements { elsewhere, .. } => elsewhere.is_empty(),

@@ -1,6 +1,6 @@
-//! A call may need keys that transactions have locked, and the thread that serves calls must not
-//! block. So the call is parked here until those transactions have ended in this member's store, or
-//! until its time-out.
+//! A request between Raft groups (a *call*) may need keys that transactions across groups have
+//! locked, and the thread that serves calls must not block. So the call is parked here until those
+//! transactions have ended in this member's store, or until its time-out.
 
 use std::time::Duration;
 

@@ -1,9 +1,12 @@
-//! One thread, `groups`, serves all calls and forwarded requests of a node, so it must neither
-//! compute for long nor read the disk. This file tries a call's work on that thread, and otherwise
-//! gives it to a *reader* thread. The gateway then continues with the result.
+//! One thread, `groups`, serves all *calls* (requests between Raft groups) that reach a node, so it
+//! must neither compute for long nor read the disk. This file tries a call's work on that thread,
+//! and otherwise gives it to a background *reader* thread. The gateway, the server of calls, then
+//! continues with the result.
 //!
-//! If the work meets a damaged block on disk, it is repeated while the node repairs the block. A
-//! *cold* value is on disk only.
+//! The work is a read, a transaction's commands, or the loading of *cold* values (on disk only) for
+//! a write or a response. If it meets a damaged block on disk, it is repeated while the node
+//! repairs the block. If the damage stays, a write is proposed with failures in place of the
+//! commands that need the block.
 
 use std::mem;
 use std::ops::Range;
@@ -234,7 +237,8 @@ impl Gateway {
                 Some(ReaderResult::Done(body)) => {
                     self.take_result(cx, call.origin, call.work, call.then, body);
                 }
-                // A restored group may have cold values before its level has risen.
+                // A group restored from a backup may have cold values before its feature level
+                // allows the reduced request in its log.
                 Some(ReaderResult::Reduced(_)) if !self.level.rules().has_tiering => {
                     respond(cx, call.origin, Body::Unserved(Rejected::Unreadable.into()));
                 }
@@ -294,7 +298,8 @@ fn without_commands(request: &[u8], damaged: Vec<Range<usize>>) -> Bytes {
     Command::Foreign(Foreign { id, commands: &reduced }).to_vec().into()
 }
 
-/// Replaces each `finish` step of a request with `stall`, if the step needs a damaged value.
+/// Replaces each `finish` step of a request, which applies a transaction's prepared writes, with
+/// `stall`, if the step needs a damaged value.
 fn with_stalls(store: &Arc<Store>, request: &[u8]) -> Bytes {
     let Foreign { id, commands } = decode_request(request);
     let mut reduced = Vec::<u8>::new();

@@ -1,11 +1,14 @@
-//! Runs the read commands of one call, at a member of the group that owns their keys. The reads
-//! must see states in their order, but the thread `groups` must neither compute for long nor read
-//! the disk.
+//! Runs the read commands of one forwarded request (*call*), at a member of the Raft group that
+//! owns their keys. A later read must not see an older state than an earlier one, but the thread
+//! `groups`, which serves all calls, must neither compute for long nor read the disk.
 //!
-//! So the reads begin in order, while the layout and the lock table cannot change. A short read
-//! runs at once. Any other read becomes a *task* for a reader thread, which *captures* its values
-//! if it can (`src/store/read/task.rs`). A *link* is a key that a command reaches through the value
-//! of another key, and so may be in another group.
+//! So the reads begin in order, while the layout (the record of slot owners) and the transactions'
+//! locks cannot change. A short read runs at once. Any other read becomes a *task* for a reader
+//! thread, which *captures* its values now if it can (`src/store/read/task.rs`). The response may
+//! cover only the first reads: the caller sends the rest again.
+//!
+//! A read of a key that is locked or in another group is sent back undone. That includes a *link*:
+//! a key that a command reaches through the value of another key.
 
 use nodesync_base::types::groups::Layout;
 use nodesync_base::types::{
@@ -32,7 +35,8 @@ pub(crate) enum ReadVisibility {
     Strong,
     /// All writes that this member has applied. Locks are ignored.
     PastLocks,
-    /// Like `PastLocks`, and also this node's eventual writes.
+    /// Like `PastLocks`, and also this node's eventual writes, which are acknowledged but not in
+    /// the log yet.
     Eventual,
 }
 
@@ -129,8 +133,8 @@ impl CallReads {
             }
             // A later read would show an older state than a task that runs on the store itself.
             let must_be_last = read.runs_on_store();
-            // Check the links after the read too: a transaction's decider changes a link without
-            // locking its key.
+            // Check the links after the read too: the group that decides a transaction changes a
+            // link without locking its key.
             reads.push(link_refusal().map_or(read, StartedRead::Done));
             if must_be_last || bytes >= READ_BYTES || work >= CHUNK_WORK_MAX {
                 break;
@@ -176,6 +180,7 @@ impl CallReads {
             // The first read lacks working memory. The caller asks again, after a pause.
             return Body::Unserved(Unknown::Dropped.into());
         }
+        // A full copy from a REPLICAOF source has been replacing the data meanwhile.
         if !store.following.was_whole_since(self.copy_revision) {
             outcomes.fill(Rejected::Copying.into());
         }

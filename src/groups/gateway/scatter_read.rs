@@ -1,7 +1,7 @@
-//! KEYS, SCAN, DBSIZE, RANDOMKEY and KEYRANGE read the keys of all groups: they are *scatter
-//! reads*. This file computes one group's part. The response names the slots that it covers, and
-//! the caller asks the owners of the remaining slots. So each slot counts once, even while slots
-//! move.
+//! KEYS, SCAN, DBSIZE, RANDOMKEY and KEYRANGE read the keys of all Raft groups: they are *scatter
+//! reads*. This file computes one group's part, in short turns. The response names the slots that
+//! it covers, and the caller asks the owners of the remaining slots. So each slot counts once, even
+//! while slots move.
 
 use std::sync::Arc;
 
@@ -16,7 +16,7 @@ use nodesync_store::{Store, Walk};
 pub(crate) struct ScatterRead {
     /// The requested slots that the group served when the read began.
     slots: SlotSet,
-    /// The layout when the read began.
+    /// The layout (the record of slot owners) when the read began.
     layout: Arc<Layout>,
     stage: ScatterState,
     /// True for KEYS if the caller can read packed names.
@@ -48,7 +48,8 @@ impl ScatterRead {
             (database, Command::DbSize(DbSize)) => {
                 ScatterState::Done(count(store, &layout, database, &slots))
             }
-            // Any key will do, also one of a frozen slot: no command can delete it yet.
+            // Any key will do, also one of a slot that a move has frozen: no command can delete it
+            // yet.
             (_, Command::RandomKey(RandomKey)) => {
                 ScatterState::Done(store.applied_view(clock).read(command))
             }
@@ -83,7 +84,8 @@ impl ScatterRead {
                 } else {
                     walk.advance(store, Walk::TURN_WORK)?
                 };
-                // A slot with the same epoch has had its records here all the time.
+                // A slot's epoch grows with each move. So a slot with the same owner and epoch has
+                // had its records here all the time.
                 let stayed = store.layout()?.owners.zip(&self.layout.owners, |a, b| a == b);
                 (self.slots.and(&stayed), outcome)
             }

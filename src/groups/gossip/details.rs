@@ -1,6 +1,7 @@
-//! Time-outs must fit the slowest group, and operators want to see standbys, zones and the progress
-//! of moves. Gossip carries these figures as the optional [`Details`] of a group's description.
-//! This file produces this group's details, records those of other groups, and forgets stale ones.
+//! Time-outs must fit the slowest Raft group, and operators want to see standbys and zones (the
+//! *roster*), and the progress of slot moves. Gossip carries these figures as the optional
+//! [`Details`] of a group's description. This file produces this group's details, records those of
+//! other groups, and forgets stale ones.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -49,7 +50,7 @@ pub(crate) fn take_details(
 pub(crate) fn refresh_own_details(cx: &mut Context<'_>, layout: &Layout) {
     let mut details = own_details(cx);
     if layout.order.is_some() && !cx.node.is_leader() {
-        // Only the leader knows the progress of the move.
+        // The group has an order to move slots, and only the leader knows the progress.
         details.move_progress = cx.hints.move_of(layout.own);
         let facts = cx.node.facts();
         let mut members = facts.group.into_iter().flat_map(|group| group.members);

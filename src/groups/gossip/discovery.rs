@@ -1,10 +1,11 @@
-//! After a restore of the whole cluster, or if all nodes of a group have moved at once, the
-//! addresses in the log are wrong and gossip cannot reach the group. This file finds the group
-//! again.
+//! After a restore of the whole cluster, or if all nodes of a Raft group have moved at once, the
+//! addresses in the layout (the log's record of all groups) are wrong, and gossip cannot reach the
+//! group. This file finds the group again.
 //!
 //! While a group is silent, a node asks other nodes in turn where that group is: the node of
-//! `--extend`, the members of its own group, and the other groups. The call also describes the
-//! asking group.
+//! `--extend` (through which its group has joined), the members of its own group, and the other
+//! groups. The call also describes the asking group. This file answers such calls too, and lets the
+//! leader log the new addresses.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -1,10 +1,12 @@
-//! Groups share no log, but each must learn the others' layouts (their records of groups and slot
-//! owners) and the metadata, such as users. So they exchange *descriptions*. Each node asks each
-//! other group twice a second, and a leader asks at once when its layout or metadata has changed.
+//! Raft groups share no log, but each must learn the others' layouts (their records of groups and
+//! slot owners) and the metadata, such as users, which one *metadata group* owns. So they exchange
+//! *descriptions*. Each node asks each other group twice a second, and a leader asks at once when
+//! its layout or metadata has changed.
 //!
-//! A node proposes any news to its own log. That is how the destination of a move learns of `give`,
-//! the source of `own`, all groups of the metadata, and a restored group whether its slots are
-//! still its own.
+//! A node proposes any news to its own log. That is how the destination of a slot move learns that
+//! the source has given the slots away (`give`), and the source that the destination has taken them
+//! (`own`). All groups learn the metadata that way, and a group restored from a backup learns
+//! whether its slots are still its own.
 //!
 //! A new group has no layout. Its leader asks the metadata group for a number, and proposes the
 //! layout that comes back.
@@ -98,8 +100,8 @@ pub(crate) enum Recipient<'a> {
 }
 
 impl Recipient<'_> {
-    /// The feature level for the recipient's copy of the metadata, and whether its real level may
-    /// be higher.
+    /// The feature level (the newest format that a group understands) for the recipient's copy of
+    /// the metadata, and whether its real level may be higher.
     fn level(self, cx: &Context<'_>, layout: &Layout) -> (Level, bool) {
         match self {
             // A restored group is about to leave the first level.
@@ -118,7 +120,7 @@ impl Recipient<'_> {
 /// This node's description of its group; `None` without a layout.
 ///
 /// The metadata group adds the metadata, unless the recipient has it. Any group adds its copy for a
-/// recipient that has missed a removal.
+/// recipient that has missed the removal of a group.
 pub(crate) fn describe(cx: &Context<'_>, recipient: Recipient<'_>) -> Option<Description> {
     let store = cx.node.store();
     let facts = cx.node.facts();
@@ -216,7 +218,7 @@ impl Gossip {
         if slots.is_empty() || !cx.node.is_leader() {
             return;
         }
-        // A log that is still being applied may hold an operator's acceptance.
+        // A log that is still being applied may hold an operator's acceptance of the lost keys.
         let facts = cx.node.facts();
         let may_log =
             facts.level.rules().saves_restored_empty && cx.node.store().applied() >= facts.awaited;
@@ -248,7 +250,8 @@ impl Gossip {
         }
     }
 
-    /// Asks for this group's number, if it is to extend a cluster and this node leads it.
+    /// Asks for this group's number, if it is to join a cluster (`--extend`) and this node leads
+    /// it.
     fn enter(&mut self, cx: &mut Context<'_>) {
         let (Some(seed), now) = (&cx.settings.extends, cx.node.now()) else { return };
         match self.admission.call {

@@ -1,5 +1,6 @@
-//! `CHANGES … CLUSTER` shows the change feeds of all groups as one. The client's position has a log
-//! index for each group, so any node can continue from it.
+//! `CHANGES` returns the changes of keys after a position (`$` for the present), and may BLOCK like
+//! XREAD. With `CLUSTER` it shows the change feeds of all Raft groups as one. The client's position
+//! has a log index for each group, so any node can continue from it.
 //!
 //! A *reader* is one such command. It asks all groups for a page, in *rounds*. Each page keeps the
 //! order of its log. **The changes of a key also keep their order across a slot move:** a page that

@@ -1,6 +1,7 @@
-//! A client that subscribes at one node expects to hear the whole cluster. Published messages are
-//! pushed to the other groups (`relay`). For everything else the client's node asks the other
-//! groups (whose end is `source`), so nothing travels while no client listens.
+//! A client that subscribes at one node expects to hear all Raft groups of the cluster. Published
+//! messages are pushed to the other groups (`relay`). For everything else the client's node asks
+//! the other groups (whose end is `source`), so nothing travels while no client listens. This file
+//! dispatches those requests, and the results of their calls:
 //!
 //! | file | serves |
 //! |---|---|

@@ -1,9 +1,10 @@
-//! Keyspace notifications arise in the group that owns the key, but a client subscribes at any
+//! Keyspace notifications arise in the Raft group that owns the key, but a client subscribes at any
 //! node. This file fetches the other groups' notifications (*events*) for this node's clients.
 //!
 //! While a client listens, the node long-polls each group, from the log index that the previous
-//! call has reached. The call names this node's `notify-keyspace-events`, so the other groups need
-//! no setting.
+//! call has reached. The call names this node's `notify-keyspace-events` (the *classes*), so the
+//! other groups need no setting. The reply to SUBSCRIBE waits briefly until all groups keep their
+//! events, so that the client misses none.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;

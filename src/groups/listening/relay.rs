@@ -1,7 +1,7 @@
-//! A PUBLISH at this node must reach the subscribers in all other groups. This node sends each
+//! A PUBLISH at this node must reach the subscribers in all other Raft groups. This node sends each
 //! message (*publication*) to every member directly, as it does within its own group. So messages
 //! arrive at most once and in order, and the death of a node costs only its own subscribers a
-//! message.
+//! message. Each recipient has a bounded queue, and a slow one loses messages.
 
 use std::collections::BTreeMap;
 use std::mem;
@@ -32,8 +32,8 @@ pub(crate) struct Relay {
 enum RelayTarget {
     /// The id of a group's log, and the address of one of its members.
     Member(u64, String),
-    /// Any member of a group below level 8. That member passes the message on as if its own client
-    /// had published it.
+    /// Any member of a group that is older than feature level 8, or whose level is not known. That
+    /// member passes the message on as if its own client had published it.
     Group(GroupId),
 }
 

@@ -1,6 +1,6 @@
-//! Clients of other groups' nodes follow this group's changes and keyspace notifications
-//! (*events*). This file serves their nodes' calls: pages of the change *feed*, and long polls for
-//! changes and events.
+//! Clients of other Raft groups' nodes follow this group's changes (`CHANGES … CLUSTER`) and
+//! keyspace notifications (*events*). This file serves their nodes' calls: pages of the *feed* of
+//! recent changes, long polls for changes and events, and this node's subscriber counts for PUBSUB.
 //!
 //! Events are kept only under a lease that the listening nodes renew. Their positions are log
 //! indexes, so a listener can continue at another member, and hears nothing twice.
@@ -200,14 +200,15 @@ fn notifications(
 }
 
 /// The response to a call for changes. `None` until the feed has the entry `applied`: the caller
-/// relies on seeing each departure that was committed before its call.
+/// relies on seeing each departure of slots to another group that was committed before its call.
 fn changes(
     cx: &Context<'_>,
     since: Option<FeedPosition>,
     query: &ChangesQuery,
     applied: Index,
 ) -> Option<Body> {
-    // The caller has yet to learn of the removal. It would take this log for that of a new group.
+    // This group has left the cluster, and the caller has yet to learn that. It would take this log
+    // for that of a new group.
     if cx.node.store().layout().is_some_and(|layout| layout.ownership == Ownership::Removed) {
         return Some(Body::Unserved(Rejected::NoOwner.into()));
     }
@@ -238,6 +239,7 @@ fn changes(
         group: Some(cx.hints.own()),
     };
     let bytes = cut(&mut page, &following);
+    // The client wants commands that replay the changes, and none flushes only some slots.
     if let Some(flush) = page.changes.iter().find(|change| following.has_no_commands(change)) {
         return Some(Body::Listened(ListenReply::Compacted(flush.index)));
     }
@@ -252,8 +254,9 @@ fn changes(
     Some(Body::Listened(ListenReply::Page(page)))
 }
 
-/// Truncates a page once it is long, or before an entry that must begin a page. Returns the
-/// approximate bytes of its keys and strings.
+/// Truncates a page once it is long, or before an entry that must begin a page: an arrival of
+/// slots, or a flush that no command replays. Returns the approximate bytes of its keys and
+/// strings.
 fn cut(page: &mut FeedPage, following: &ChangesCursor) -> usize {
     let (mut kept, mut bytes) = (0, 0);
     for entry in page.changes.chunk_by(|one, other| one.index == other.index) {

@@ -1,5 +1,5 @@
 //! PUBSUB must count the subscribers of the whole cluster, but each node knows only its own. So
-//! this file asks every node of every group, and adds up the counts.
+//! this file asks every reachable node of every Raft group, and adds up the counts.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -70,8 +70,8 @@ impl SubscriberCounts {
     }
 }
 
-/// The log id and address of this node, and of each other node that is reachable and knows the
-/// call.
+/// The log id (which names a group) and address of this node, and of each other node that is
+/// reachable and knows the call. A group knows the call if it is new enough for transactions.
 fn nodes(cx: &Context<'_>) -> Vec<(u64, String)> {
     let (facts, mut nodes) = (cx.node.facts(), vec![(cx.own_log(), OWN.to_owned())]);
     let groups = cx.hints.layout().into_iter().flat_map(|layout| layout.groups.keys());

@@ -1,6 +1,7 @@
-//! A slot move or a long transfer copies records in chunks, and some values may be on disk only
-//! (*cold*). The thread that serves all groups must not read the disk. So this file lends the copy
-//! stream to a reader thread, which prepares the next chunk.
+//! A slot move, or a transaction with a long value, copies records to another Raft group in chunks.
+//! Some values may be on disk only, and the one thread that talks to other groups must not read the
+//! disk. So this file lends the copy stream to a background *reader* thread, which prepares the
+//! next chunk.
 
 use std::mem;
 

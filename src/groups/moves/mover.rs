@@ -1,8 +1,9 @@
-//! Moves slots to another group while clients keep using them. An operator's request is an *order*
-//! in the source's log. The source's leader carries it out, one batch of slots (*portion*) after
-//! the other. It checks the destination, copies the keys, freezes the slots, waits until all
-//! members have drained their eventual writes, sends the last changes, and gives the slots away.
-//! `keep` cancels an attempt.
+//! Moves slots to another Raft group while clients keep using them. An operator's request is an
+//! *order* in the source's log. The source's leader carries it out, one batch of slots (*portion*)
+//! after the other. It checks the destination's memory, version and clock (*prove*), copies the
+//! keys, and freezes the slots, so that no group serves them. It waits until all members have
+//! *drained* their eventual writes (acknowledged, but not logged yet) into the log. It then sends
+//! the last changes, and gives the slots away. `keep` cancels an attempt.
 //!
 //! ```text
 //!  prove ─▶ begin ─▶ offer ─▶ copy ─▶ freeze ─▶ drain ─▶ read ─▶ last changes, ready ─▶ give
@@ -93,8 +94,8 @@ enum MoveStep {
     Nothing,
     /// The destination is asked to describe itself. The field is this group's time before the call.
     Prove(UnixTime),
-    /// `begin` is proposed. The fields are the destination's feature level, and true for an
-    /// oversized batch.
+    /// `begin` is proposed. The fields are the destination's feature level (the newest format that
+    /// all its members understand), and true for an oversized batch.
     Begin(Level, bool),
     Attempt(Box<MoveAttempt>),
     /// `give`, `keep`, or the end of the order.
@@ -103,6 +104,7 @@ enum MoveStep {
 
 #[derive(Debug)]
 struct MoveAttempt {
+    /// The id of the attempt, which the log has returned for `begin`.
     name: Index,
     /// The feature level of the destination before `begin`.
     level: Level,

@@ -1,6 +1,8 @@
-//! A node does not send a long response, but *offers* it (`calls/offers.rs`). This file is the
-//! caller's side: it reserves working memory, and fetches the response in pieces. Responses get
-//! memory in the order of their calls, and only as fast as this node's clients take their replies.
+//! A node does not send a long response to a request between Raft groups (a *call*), but *offers*
+//! it (`calls/offers.rs`). This file is the caller's side: it reserves working memory (the node's
+//! budget for requests), and fetches the response in pieces. Responses get memory in the order of
+//! their calls, and only as fast as this node's clients take their replies. A response that can
+//! never fit is declined.
 //!
 //! The call stays open meanwhile. If a fetch fails, the call goes to the next member, as after any
 //! lost response. A *listing* is a read such as KEYS, which holds one *share* from each group.
@@ -31,7 +33,7 @@ const WAIT_MAX: Duration = Duration::from_secs(2);
 /// node does not report when it has memory.
 const ENCODING_PAUSE: Duration = Duration::from_millis(5);
 
-/// The offered responses, by the number of the copy that each answers.
+/// The offered responses, by the number of the copy (one transmission of a call) that each answers.
 #[derive(Debug, Default)]
 pub(crate) struct Fetches {
     waiting: BTreeMap<u64, Offered>,

@@ -1,10 +1,12 @@
-//! A script must run in the group that owns its keys. A *job* is a connection's scripts, as a list
-//! of *steps*. This file takes a job to that group: a MULTI goes whole, and a pipeline goes in
-//! *bundles* of steps that can run together. If the group cannot do the job alone, the job becomes
-//! a transaction across groups.
+//! A script must run in the Raft group that owns its keys. A *job* is a connection's scripts, and
+//! the commands that go with them, as a list of *steps*. This file takes a job to that group: a
+//! MULTI goes whole, and a pipeline goes in *bundles* of steps that can run together. If the group
+//! cannot do the job alone, the job becomes a transaction across groups. The router repeats `plan`,
+//! `call` and `ended` until the job ends.
 //!
-//! A job that changes function libraries goes to the metadata group. Its client gets the reply only
-//! when all other groups have the new copy, so that every node can then call the new functions.
+//! A job that changes function libraries goes to the *metadata group*, which owns them. Its client
+//! gets the reply only when all other groups have the new copy, so that every node can then call
+//! the new functions.
 
 use nodesync_base::clock::Now;
 use nodesync_base::types::groups::{GossipReport, GroupStep, MESSAGES_SLOT, METADATA_SLOT};
@@ -39,7 +41,8 @@ pub(crate) struct JobForwarding {
 /// Why a job has not left this node.
 #[derive(Debug)]
 pub(crate) enum Unsent {
-    /// This node has not heard the feature level of the group yet.
+    /// This node has not heard the group's feature level (the newest format that all its members
+    /// understand) yet.
     LevelIsUnknown,
     /// The group's level is too low, or the first step needs no job. The job ends with this result.
     Refused(Box<JobEnd>),
@@ -222,6 +225,7 @@ impl JobForwarding {
             Some(ForwardedEnd::Discarded) => Some(JobEnd::Discarded),
             // Another group is taking over the metadata. Try again.
             Some(ForwardedEnd::Elsewhere(METADATA_SLOT)) => None,
+            // This marker is no slot: only the client's group can keep the job's messages in order.
             Some(ForwardedEnd::Elsewhere(MESSAGES_SLOT)) => {
                 self.needs_transaction = self.job.caller.relays_messages;
                 if !self.needs_transaction {

@@ -1,5 +1,5 @@
-//! The sending end: takes the requests of this node's clients to the groups that own their keys,
-//! and brings the replies back. Begin with `router`.
+//! The sending end: takes the requests of this node's clients to the Raft groups that own their
+//! keys, and brings the replies back. `gateway` is the receiving end. Begin with `router`.
 //!
 //! - `router` keeps the requests, joins their commands into calls, and retries.
 //! - `fan_out` divides the commands of one request among groups, and merges their results.

@@ -1,6 +1,7 @@
-//! A long reply stays at the node that has computed it (`gateway/kept_replies.rs`), so that a slow
-//! client fills no memory here. This file relays such a reply to a client of this node, one piece
-//! (*window*) at a time, and renews its lease.
+//! A long reply to a forwarded command stays at the node of another Raft group that has computed
+//! it, its *keeper* (`gateway/kept_replies.rs`), so that a slow client fills no memory here. This
+//! file relays such a reply to a client of this node, one piece (*window*) at a time, and renews
+//! the lease under which the keeper holds it.
 //!
 //! A connection asks for the next window once its client has taken the previous one. The call for a
 //! window may be repeated, even on a new link, but only at the member that has the reply. If that
@@ -49,7 +50,8 @@ struct ReplyProgress {
 }
 
 impl RemoteReplies {
-    /// Takes a connection's request for the next window.
+    /// Takes a connection's request for the next window. The answer is the window as a bulk string,
+    /// or `OK` after the last one.
     pub fn take(&mut self, cx: &mut Context<'_>, id: ReplyId, protocol: Protocol, to: ReplyTo) {
         match self.keepers.values_mut().find(|keeper| keeper.replies.contains_key(&id)) {
             None => cx.answers.push(to, Answer::Unserved(Unknown::Forgotten.into())),

@@ -1,11 +1,14 @@
-//! A client may send any command to any node. If this node's group cannot serve a request, the
+//! A client may send any command to any node. If this node's Raft group cannot serve a request, the
 //! request is *forwarded* to the router, which takes it to the groups that own its keys, and
 //! retries until its deadline.
 //!
 //! A request proceeds in *rounds*: its `FanOut` chooses the next commands (*sub-requests*), which
-//! become calls or a transaction across groups. The commands that several requests have for one
-//! group share a call, and so share one log entry or ReadIndex there. A script is a *job*, which
-//! `JobForwarding` sends.
+//! become *calls* to single groups, or a transaction across groups. The commands that several
+//! requests have for one group share a call, and so share one log entry or ReadIndex there. A
+//! script is a *job*, which `JobForwarding` sends.
+//!
+//! An *eventual* connection lets its node read locally, and acknowledge writes before the log has
+//! them. That works only for the keys of the node's own group.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem;
@@ -81,8 +84,12 @@ enum RequestWork {
 /// The kind of request that the commands come from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum RequestKind {
+    /// Writes. The index is that of this group's entry that has refused them first, or 0.
     Write(Index),
-    Read { is_eventual: bool },
+    Read {
+        is_eventual: bool,
+    },
+    /// Eventual writes, which are forwarded as strong ones.
     Stamp,
 }
 
@@ -91,6 +98,7 @@ enum RequestKind {
 enum CallMode {
     Write,
     Read,
+    /// An eventual connection's read in another group: after a ReadIndex, but ignoring locks.
     ReadPastLocks,
     EventualRead,
 }
@@ -246,8 +254,9 @@ impl Router {
                 return coordinator.take(cx, number, TransactionPart::Commands(commands), deadline);
             }
         };
-        // A drained metadata group may be stopped before it is removed. Without indexes, a flush
-        // does not need that group.
+        // A flush drops the search indexes at the metadata group, which owns their definitions.
+        // That group may have no slots, and be stopped before it is removed. Without indexes, a
+        // flush does not need it.
         let keeper = cx.hints.metadata_group();
         let is_unheard = keeper != cx.hints.own() && cx.hints.heard(keeper).is_none();
         if (is_unheard || cx.hints.seems_down(cx.node.now(), keeper))
@@ -353,8 +362,8 @@ impl Router {
         self.calls.insert(number, parts);
     }
 
-    /// The working memory that a scatter read holds for the results of earlier groups. `None` for
-    /// other calls.
+    /// The working memory that a scatter read (such as KEYS) holds for the results of earlier
+    /// groups. `None` for other calls.
     pub fn listed_bytes(&self, purpose: Purpose) -> Option<usize> {
         let Purpose::Route(number) = purpose else { return None };
         let (request, parts) = self.calls.get(&number)?.first()?;
@@ -376,7 +385,8 @@ impl Router {
             Ok(_) => (Vec::new().into_iter(), None, Some(Unknown::Forgotten.into())),
             Err(unserved) => (Vec::new().into_iter(), None, Some(unserved)),
         };
-        // A full group refuses a whole call, but its reads and deletions must be done.
+        // A group whose memory or disk is full refuses a whole call, but the call's reads and
+        // deletions must be done.
         let is_refused_for_growth = unserved.is_some_and(Unserved::is_lack_of_space)
             && requests.iter().flat_map(|(_, parts)| parts).any(SubRequest::grows);
         for (number, parts) in requests {

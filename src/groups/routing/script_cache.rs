@@ -1,6 +1,6 @@
-//! Each group has its own script cache, but a client expects EVALSHA to find a loaded script at any
-//! node and for any key. This file makes the caches look like one. A *job* is a connection's script
-//! commands, and a *text* is a script's source.
+//! Each Raft group has its own script cache, but a client expects EVALSHA to find a loaded script
+//! at any node and for any key. This file makes the caches look like one. A *job* is a connection's
+//! script commands (its *steps*), and a *text* is a script's source.
 //!
 //! - A job that names a SHA-1 which its group lacks first asks the other groups for the text.
 //! - SCRIPT LOAD and SCRIPT FLUSH are repeated in every group before their reply.
@@ -265,6 +265,7 @@ fn is_cached(cx: &Context<'_>, text: &[u8]) -> bool {
     cx.node.store().scripts.get(&nodesync_lua::sha(text)).is_some()
 }
 
+/// Encodes the log command that caches a text. `is_kept` marks a text of SCRIPT LOAD.
 fn put_load(text: &[u8], is_kept: bool, out: &mut Vec<u8>) {
     Command::Scripted(Scripted::Load { sha: &nodesync_lua::sha(text), text, is_kept }).encode(out);
 }

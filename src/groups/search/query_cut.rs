@@ -1,6 +1,6 @@
-//! A strong search query must see all of a transaction or nothing, although each group computes its
-//! partial result (*share*) at another moment. This file makes the shares of one round a consistent
-//! cut, without locks.
+//! A strongly consistent search query must see all of a transaction or nothing, although each Raft
+//! group computes its partial result (*share*) at another moment. A *round* asks each group for its
+//! share. This file makes the shares of one round a consistent cut, without locks.
 //!
 //! Each group is told an entry of its log that was committed before the round began. The group
 //! refuses its share if a later entry is a *crossing*: a transaction across groups has changed the

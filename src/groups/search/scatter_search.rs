@@ -1,13 +1,15 @@
-//! A search index covers keys in all groups, so a client's query must run in each of them. This
-//! file collects their partial results (*partials*), in rounds of calls:
+//! A search index covers keys in all Raft groups, so a client's query must run in each of them.
+//! This file collects their partial results (*partials*, or shares), which are merged elsewhere. It
+//! works in rounds of calls:
 //!
-//! 1. The metadata group, which has the catalog, sends the definition of the index.
+//! 1. The *metadata group*, which owns the *catalog* of all indexes, sends the index's definition.
 //! 2. The owner of each slot runs the query by exactly that definition, and names the slots that it
 //!    has covered. The owners of the other slots are asked again. So each slot counts once, and a
 //!    document is found once even while its slot moves.
 //!
 //! A time series query by labels skips the first step, and sends its scope in place of a
-//! definition.
+//! definition. A command that only reads the catalog, such as FT._LIST, ends after the first step.
+//! The metadata group's side of that step is at the end of this file.
 //!
 //! Each group answers at its own applied index. For a strong query, `query_cut.rs` checks that the
 //! partials fit together.
@@ -148,8 +150,9 @@ impl ScatterSearch {
                     return self.take(cx, Ok(found));
                 }
                 None => return self.end_round(cx),
-                // A heard level is only a lower bound: the group may have been upgraded, and have
-                // an index by now. Older programs know this call, which reads the current level.
+                // A heard feature level (the newest format that a group understands) is only a
+                // lower bound: the group may have been upgraded, and have an index by now. Older
+                // programs know this call, which reads the current level.
                 Some(level) if !level.rules().has_search => Call::Metadata,
                 Some(_) => Call::Definitions(index),
             };
@@ -236,6 +239,7 @@ impl ScatterSearch {
             {
                 return Some(Answer::Shares(found));
             }
+            // FT.CUTOFFS is an internal query before a change of an index, which may not need it.
             Ok(Body::Definitions(found))
                 if self.call.row == CUTOFFS_ROW
                     && needs_no_cutoffs(&self.call.query.words, found.first()) =>

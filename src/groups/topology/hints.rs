@@ -1,9 +1,11 @@
-//! To route a command, a node must know which group owns its slot, and which member of that group
-//! to call. Its own log is authoritative only for its own slots. This file collects the rest from
-//! gossip and from responses, as *hints*: a wrong hint costs a hop, and the response corrects it.
+//! To route a command, a node must know which Raft group owns its slot, and which member of that
+//! group to call. Its own log is authoritative only for its own slots. This file collects the rest
+//! from gossip and from responses, as *hints*: a wrong hint costs a hop, and the response corrects
+//! it. It also keeps the groups' feature levels, and the picture of the cluster for operators.
 //!
 //! The *layout* is the log's record of groups and slot owners. Of two owners of a slot, the one
-//! with the higher epoch wins. A group's *rules* are the features that its feature level enables.
+//! with the higher epoch wins. A group's *feature level* is the newest format that all its members
+//! understand, and its *rules* are the features of that level.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -35,7 +37,7 @@ pub struct ClusterTopology {
     pub waits_for: String,
     /// The moves whose leaders have reported a rate, by source group.
     pub moves: BTreeMap<GroupId, MoveProgress>,
-    /// The latest roster of each other group.
+    /// The latest roster (standbys and zones) of each other group.
     pub rosters: BTreeMap<GroupId, Roster>,
 }
 
@@ -53,7 +55,7 @@ pub(crate) struct Hints {
     waits_for: String,
     moves: BTreeMap<GroupId, MoveProgress>,
     rosters: BTreeMap<GroupId, Roster>,
-    /// True if this node is a standby.
+    /// True if this node is a standby: a member that never votes, and may lag.
     pub is_standby: bool,
     /// Measures the move that this node leads.
     pub meter: MoveMeter,
@@ -91,7 +93,7 @@ impl Hints {
         self.layout.as_ref().map_or(GroupId::FIRST, |layout| layout.own)
     }
 
-    /// The group to ask for a change of the metadata.
+    /// The group to ask for a change of the metadata: users, libraries and index definitions.
     pub fn metadata_group(&self) -> GroupId {
         self.layout.as_ref().map_or(GroupId::FIRST, |layout| layout.metadata_group())
     }

@@ -1,6 +1,7 @@
-//! Operators want to know how fast slots move, and when the move ends. The source's leader counts
-//! the bytes that it sends, and estimates the rest from the memory of the remaining slots. A move
-//! proceeds in batches of slots (*portions*). The figures decide nothing.
+//! Operators want to know how fast hash slots move to another Raft group, and when the move ends.
+//! The source's leader counts the bytes that it sends, and estimates the rest from the memory of
+//! the remaining slots. A move proceeds in batches of slots (*portions*). The figures decide
+//! nothing.
 
 use std::time::Duration;
 

@@ -1,7 +1,8 @@
-//! A strong search query must see all of a transaction or nothing, and is repeated otherwise
-//! (`search/query_cut.rs`). If transactions or moves keep spoiling it, the query asks every node to
-//! pause them. This file keeps those pauses. Each has a lease: a lost pause costs time, but changes
-//! no answer.
+//! A strongly consistent search query over several Raft groups must see all of a transaction or
+//! nothing, and is repeated otherwise (`search/query_cut.rs`). If transactions across groups or
+//! slot moves (here: *work*) keep spoiling it, the query asks every node to begin no such work on
+//! its key prefixes. This file keeps those pauses. Each has a lease: a lost pause costs time, but
+//! changes no answer.
 //!
 //! Work waits only for the pauses that exist at its arrival. So a stream of queries starves no
 //! transaction, and a query competes only with work that began before its pause.

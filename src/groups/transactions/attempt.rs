@@ -1,4 +1,5 @@
-//! One attempt of a transaction across groups, as a state machine at its coordinator.
+//! One attempt of an optimistic transaction across Raft groups, as a state machine at the client's
+//! node, its *coordinator*.
 //!
 //! The coordinator *runs* the commands or scripts locally, and *guesses* the results that other
 //! groups must supply. The groups then *execute* those commands without applying them, and the run
@@ -12,7 +13,14 @@
 //!                 └──── no guess ───────────────┴─▶ prepare ─▶ commit ─▶ finish ─▶ forget
 //! ```
 //!
-//! If a run writes a long value to another group, a transfer and another run follow.
+//! The coordinator locks first only after conflicts. `merge` logs this node's eventual writes
+//! (acknowledged, but not logged yet) to the keys. `validate` checks that the keys read are
+//! unchanged. `finish` lets the prepared groups apply their writes and unlock, and `forget` drops
+//! the record of the decision. If a run writes a long value to another group, a transfer and
+//! another run follow.
+//!
+//! A *step* is a command in a group's log, a *call* is any other request to a group, and a *branch*
+//! is one group's reads and writes.
 
 mod transfer;
 
@@ -123,6 +131,7 @@ enum Phase {
 /// An attempt under way.
 pub(super) struct Attempt {
     id: TransactionId,
+    /// The client requests that share this transaction.
     pub batch: Batch,
     /// The commands and scripts with their guesses. `None` while the script thread has them.
     speculation: Option<Box<Speculation>>,
@@ -383,7 +392,8 @@ impl Attempt {
         if let Some(group) = branches.too_old {
             return Err(match branches.older_groups[&group] {
                 Some(_) => StopReason::Failed(Failure::OwnerNotUpgraded),
-                // The next attempt may know the group's level.
+                // The next attempt may know the group's feature level, which says what its members
+                // can read.
                 None => StopReason::Elsewhere,
             });
         }

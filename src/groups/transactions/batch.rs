@@ -1,9 +1,10 @@
-//! A transaction across groups is expensive, so the requests of several clients may share one: they
-//! form a *batch*. This file joins batches, counts their conflicts, and splits them again after a
-//! failed attempt, so that one request cannot fail the others.
+//! A transaction across Raft groups is expensive, so the requests of several clients may share one:
+//! they form a *batch*. This file joins batches, counts their conflicts, and splits them again
+//! after a failed attempt, so that one request cannot fail the others. An attempt is optimistic
+//! until the batch has had too many conflicts, and then locks its keys first.
 //!
 //! A batch has requests that share keys, or *disjoint* blind writes: writes such as a plain SET,
-//! which read nothing.
+//! which read nothing. A request is a list of plain commands, or a *job* with scripts.
 
 use std::collections::BTreeSet;
 use std::mem;
@@ -118,7 +119,8 @@ impl Batch {
         })
     }
 
-    /// The batch after its wait for search queries, which does not count against its deadlines.
+    /// The batch after search queries have paused it. That wait does not count against its
+    /// deadlines.
     pub fn resumed(mut self, now: Now) -> Batch {
         let waited = now.since(mem::replace(&mut self.due_at, now));
         self.requests.iter_mut().for_each(|(_, deadline)| *deadline += waited);
@@ -252,7 +254,8 @@ impl Batch {
         overdue
     }
 
-    /// True for a single job whose keys have moved to one group that seems to lack transactions.
+    /// True for a single job whose keys have moved to one group that seems too old for
+    /// transactions.
     pub fn is_job_of_one_old_group(&self, hints: &Hints) -> bool {
         let mut owners = self.keys.iter().map(|key| hints.owner(slot_number(key)));
         let old = owners.next().filter(|group| hints.has_transactions(*group) == Some(false));

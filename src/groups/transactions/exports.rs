@@ -1,6 +1,8 @@
-//! A transaction may bring a long value to another group in parts (`attempt/transfer.rs`). This
-//! file is the source's side: a member keeps (*exports*) the value, and cuts the next part when the
-//! coordinator asks for it. The export shares the value with the store meanwhile.
+//! A transaction, as for COPY or RENAME, may bring a long value to another Raft group in parts
+//! (`attempt/transfer.rs`). This file is the source's side: a member keeps (*exports*) the value,
+//! and cuts the next part when the *coordinator*, the client's node, asks for it. The export shares
+//! the value with the store meanwhile. A value's *weight* is the memory that the destination counts
+//! for it.
 
 use std::time::Duration;
 
@@ -84,7 +86,7 @@ struct Export {
 }
 
 impl Exports {
-    /// Keeps the value that the last command of a branch has returned.
+    /// Keeps the value that the last of the transaction's commands in this group has returned.
     pub fn begin(&mut self, cx: &Context<'_>, id: StagedId, report: BranchReport) -> Body {
         // The call may come twice.
         if !self.0.is_open(id) {

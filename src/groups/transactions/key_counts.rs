@@ -1,5 +1,6 @@
-//! The coordinator must know whether any transaction attempt uses a key, and several attempts may
-//! use the same key. So it keeps the keys in a multiset.
+//! A multiset of keys, for the node that coordinates transactions across Raft groups. That node
+//! must know whether any of its attempts uses a key: to make other requests queue, or to keep a
+//! read from missing a commit that is not applied yet. Several attempts may use the same key.
 
 use std::collections::BTreeMap;
 

@@ -1,6 +1,7 @@
-//! A command, MULTI or script whose keys are in several groups must still be atomic. The client's
-//! node *coordinates* it as an optimistic two-phase commit. Each group's part is a *branch*, and
-//! the log of one group, the *decider*, decides the commit. So a dead coordinator blocks nothing.
+//! A command, MULTI or script whose keys are in several Raft groups must still be atomic. The
+//! client's node *coordinates* it as an optimistic two-phase commit. Each group's part is a
+//! *branch*, and the log of one group, the *decider*, decides the commit. So a dead coordinator
+//! blocks nothing.
 //!
 //! The [`Coordinator`] in this file queues requests, runs their attempts, and retries after
 //! conflicts. `docs/internals/groups.md` has the protocol, and `store/groups/transactions.rs`
@@ -49,7 +50,8 @@ use crate::topology::pauses::PauseWait;
 /// abandoned.
 pub(super) struct Coordinator {
     queue: BatchQueue,
-    /// The requests that wait for search queries, before they enter the queue.
+    /// The requests that a search query has paused to get a consistent result. They enter the queue
+    /// afterwards.
     paused: Vec<(Batch, PauseWait)>,
     /// When the first of these waits may end by itself.
     resume_at: Option<Now>,
@@ -59,7 +61,8 @@ pub(super) struct Coordinator {
     attempts: BTreeMap<u64, Attempt>,
     /// The attempts whose calls have all ended.
     due: BTreeSet<u64>,
-    /// The keys of the attempts whose clients have their replies, and that still wait for `finish`.
+    /// The keys of the attempts whose clients have their replies, and that still wait for `finish`:
+    /// the log step with which the other groups apply a commit.
     finishing: KeyCounts,
     /// The next time to renew the locks of the attempts.
     renew_at: Option<Now>,
@@ -93,8 +96,8 @@ impl Coordinator {
         let now = cx.node.now();
         let pauses = &cx.hints.pauses;
         let mut batch = Batch::of(now, request, work, deadline);
-        // With undrained eventual writes, this node's group must be asked first, which would split
-        // a joined batch.
+        // With eventual writes (acknowledged, but not logged yet), this node's group must be asked
+        // first, which would split a joined batch.
         batch.joins_disjoint &= cx.node.store().slots.overlaid() == 0;
         let mut wait =
             pauses.wait(now, cx.settings.request_timeout, &|prefixes| batch.may_write(prefixes));

@@ -1,4 +1,7 @@
-//! A connection may send eventual commands along with its forwarded strong writes (*piggybacked*).
+//! A `FanOut` takes the commands of one forwarded request to their Raft groups, in rounds. A
+//! connection may send *eventual* commands, which a node may serve alone, along with its forwarded
+//! strong writes (*piggybacked*).
+//!
 //! Eventual commands need neither a majority nor an unlocked key, so they must not wait or fail as
 //! strong ones do. The fan-out therefore ends early where a piggybacked command would begin a round
 //! or has failed. The connection then serves that command by its ordinary route.
@@ -15,7 +18,7 @@ impl FanOut {
         let has_outage = layout
             .is_some_and(|layout| layout.remaining().any(|group| cx.hints.seems_down(now, group)));
         // In a transaction, eventual commands would wait for the group that is down, or for its
-        // locks.
+        // locks. A cautious fan-out lets no commands share a transaction.
         self.is_cautious |= has_outage || !cx.has_leader();
         self.piggybacked = positions;
     }

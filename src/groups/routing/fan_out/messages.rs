@@ -1,9 +1,11 @@
-//! A forwarded pipeline or MULTI may contain PUBLISH, and its messages must leave in order with the
-//! commands. Only the client's node can ensure that. So the commands travel without their messages,
-//! and the fan-out publishes each message once the commands before it have ended.
+//! A `FanOut` takes the commands of a forwarded pipeline or MULTI to their Raft groups. They may
+//! contain PUBLISH, whose messages must leave in order with the commands. Only the client's node
+//! can ensure that. So the commands travel without their messages, and the fan-out publishes each
+//! message once the commands before it have ended.
 //!
-//! Messages arrive here wrapped in an EXEC. Under [`MessageRule::Logged`], a transaction takes them
-//! into this group's log instead.
+//! Messages arrive here as `Relay` commands inside an EXEC, even those of a plain pipeline. If
+//! keyspace notifications could overtake them ([`MessageRule::Logged`]), a transaction across
+//! groups takes them into the log of this node's group instead.
 
 use bytes::Bytes;
 use nodesync_base::types::{Failure, Outcome, Publication, Unserved};

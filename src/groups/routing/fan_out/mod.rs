@@ -1,15 +1,17 @@
-//! The commands of one forwarded request may belong to several groups, but must take effect in
-//! their order. A fan-out sends them to their groups and collects their results (*outcomes*).
+//! The commands of one forwarded request may belong to several Raft groups, but must take effect in
+//! their order. A fan-out divides them among the groups and collects their results (*outcomes*).
+//! The router makes the calls.
 //!
 //! It works in rounds. A round sends one group its next commands, in order. A command that comes
 //! back as `Elsewhere` is certainly not done, and neither are the later ones, so all go again in
-//! the next round. A pipeline thus keeps its order even while slots move. Only eventual reads and
-//! writes go to all groups at once.
+//! the next round. A pipeline thus keeps its order even while slots move. Only the commands of an
+//! *eventual* connection, which promises no order across keys, go to all groups at once.
 //!
-//! The [`plan`] chooses the commands of each round, and whether they become a transaction. Below
-//! the feature level of transactions, a command is divided by its keys if possible. A command on
-//! all keys, such as KEYS or FLUSHALL, has a round of its own, and collects one *share* from each
-//! group. Such a read of names is a *listing*.
+//! The [`plan`] chooses the commands of each round, and whether they become a transaction across
+//! groups. If a group's *feature level* (the newest format that all its members understand) lacks
+//! transactions, a command is divided by its keys if possible. A command on all keys, such as KEYS
+//! or FLUSHALL, has a round of its own, and collects one *share* from each group. Such a read of
+//! names is a *listing*.
 
 mod eventual;
 mod messages;
@@ -54,7 +56,7 @@ pub(crate) struct SubRequest {
     stops: u32,
     /// The slots of a read on all keys, as they were before its first share came.
     all_slots: Option<SlotSet>,
-    /// True once a flush has reached the metadata group.
+    /// True once a flush has reached the metadata group, which owns the search index definitions.
     has_dropped_indexes: bool,
     /// True if a flush goes only to the owners of slots.
     skips_indexes: bool,
@@ -79,7 +81,8 @@ pub(crate) struct FanOut {
     /// The sub-requests that are neither done nor under way, by position.
     pending: VecDeque<SubRequest>,
     outcomes: Vec<Option<Outcome>>,
-    /// Encoded eventual writes that the commands for this node's group must see.
+    /// Encoded eventual writes (acknowledged by this node, but not logged yet) that the commands
+    /// for this node's group must see.
     pub merges: Vec<u8>,
     /// The approximate bytes of the outcomes so far.
     pub weight: usize,
@@ -95,7 +98,7 @@ pub(crate) struct FanOut {
     is_cautious: bool,
     /// The groups that have failed to serve a round. Further commands for them fail at once.
     silent: BTreeSet<GroupId>,
-    /// The unsent messages, by position.
+    /// The unsent pub/sub messages, by position.
     messages: VecDeque<CarriedMessages>,
     message_rule: MessageRule,
     /// The positions of the eventual commands that travel with a write.
@@ -148,7 +151,8 @@ impl SubRequest {
         owners.all(|group| hints.has_transactions(group) != Some(false))
     }
 
-    /// Where the command can be executed, according to the hints and its refusals so far.
+    /// Where the command can be executed, according to the hints (this node's beliefs about slot
+    /// owners) and its refusals so far.
     fn destination(&self, hints: &Hints, order: CommandOrder) -> Destination {
         let (group, is_crossed) = self.group(hints, 0);
         let wants_transaction =
@@ -177,7 +181,7 @@ impl SubRequest {
             return false;
         };
         // A transaction executes a command twice, so a long one first waits for the lock to end.
-        // But no wait brings a linked key into the group.
+        // But no wait brings a linked key, which another key's value names, into the group.
         let follows_links =
             || self.decoded().any_linking(|linking| !matches!(linking, Command::Move(_)));
         self.stops >= STOPS_MAX
@@ -291,7 +295,7 @@ fn keys_mut<'c, 'a>(command: &'c mut Command<'a>) -> Option<&'c mut Vec<&'a [u8]
 }
 
 impl FanOut {
-    /// The fan-out of a run of commands.
+    /// The fan-out of consecutive commands.
     pub fn of_commands(commands: Vec<RoutedCommand>, order: CommandOrder) -> FanOut {
         let mut fan_out = FanOut { order, ..FanOut::default() };
         commands.into_iter().for_each(|command| fan_out.push(command));
@@ -649,7 +653,8 @@ impl FanOut {
         true
     }
 
-    /// Ends a sub-request whose call has no result. True unless its group has failed before.
+    /// Ends a sub-request whose call has no result: it is rejected, or its result is unknown. True
+    /// unless its group has failed before.
     pub fn fail(&mut self, part: &SubRequest, unserved: Unserved) -> bool {
         self.add_unserved(part, unserved);
         unserved.is_lack_of_space()

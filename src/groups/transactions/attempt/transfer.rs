@@ -1,7 +1,8 @@
-//! A command such as COPY may bring a value to another group that is too long for one log entry.
-//! The transaction's coordinator sends it ahead in parts, and holds only one part at a time. The
-//! source *exports* the value, and the destination *stages* the parts outside its keyspace until
-//! the commit.
+//! A command such as COPY may bring a value to another Raft group that is too long for one log
+//! entry. The client's node, which coordinates the transaction, sends it ahead in parts, and holds
+//! only one part at a time. The source *exports* the value, and the destination *stages* the parts
+//! outside its keyspace until the commit. The transaction then runs its commands again, and uses
+//! the staged value.
 //!
 //! ```text
 //!  (export) ─▶ read a part ─▶ stage it ─▶ run again
@@ -26,8 +27,9 @@ use crate::transactions::exports::{ValueStream, part_deadline, parts_bytes, rese
 use crate::transactions::steps::{StepOwner, Steps};
 use crate::wire::message::{Addressed, Body, Call, Execute};
 
-/// The least pause after the hard limit has refused a part. Each such refusal leaves the part in
-/// the destination's log, and so takes more of its memory.
+/// The least pause after the destination has refused a part that may exceed `maxmemory`, at its
+/// hard limit. Each such refusal leaves the part in the destination's log, and so takes more of its
+/// memory.
 const HARD_LIMIT_PAUSE: Duration = Duration::from_secs(1);
 /// In this many attempts the time of transfers does not count against the deadline.
 const UNTIMED_ATTEMPTS: u32 = 4;
@@ -57,6 +59,7 @@ struct SentPart {
 }
 
 enum PartReader {
+    /// The coordinator has computed the value itself.
     Local(Box<ValueStream>),
     /// Members may cut a value differently, so all parts come from the one at this address.
     Member(Participant, String),
@@ -159,7 +162,8 @@ impl Attempt {
         // The first part may exceed `maxmemory` if the command may. The other parts wait while
         // memory is full.
         let allows_oom = allows_oom && part.offset == 0;
-        // As the decider, the destination drops the parts of a dead coordinator without any help.
+        // As the decider (the group whose log decides the commit), the destination drops the parts
+        // of a dead coordinator without any help.
         let decider = self.decider(cx, vec![to])?;
         self.hold(cx, to);
         let sent =
