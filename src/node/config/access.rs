@@ -1,8 +1,8 @@
 //! Reads passwords and peer secrets from the command line, from files or from the environment, and
 //! keeps them out of error messages.
 //!
-//! No message quotes a secret, not even a misplaced one. [`without_secrets`] cleans clap's errors.
-//! Messages about a file name the file and do not quote its content.
+//! [`without_secrets`] cleans clap's errors. No message quotes the content of a file. The name of a
+//! missing file may be a misplaced secret, so a message quotes it only if it looks like a path.
 
 use std::ffi::OsString;
 use std::io::ErrorKind;
@@ -117,7 +117,7 @@ fn read_secrets(file: &Path) -> Result<String, String> {
         ErrorKind::PermissionDenied | ErrorKind::IsADirectory => {
             format!("cannot read {}: {error}", file.display())
         }
-        _ if is_surely_a_name(file) => format!("cannot read {}: {error}", file.display()),
+        _ if looks_like_a_path(file) => format!("cannot read {}: {error}", file.display()),
         // The file name may be the secret itself, so do not quote it.
         _ => {
             let here = std::env::current_dir().unwrap_or_default();
@@ -132,9 +132,9 @@ fn read_secrets(file: &Path) -> Result<String, String> {
     text.map_err(|_| format!("cannot read {}: it is not UTF-8 text", file.display()))
 }
 
-/// True if this is certainly a file name, and not a misplaced secret. A random password may contain
-/// slashes, but then its directory does not exist.
-fn is_surely_a_name(file: &Path) -> bool {
+/// True if this is a file in a named directory that exists or is absolute. A random password may
+/// contain slashes too, but rarely begins with one.
+fn looks_like_a_path(file: &Path) -> bool {
     let dir = file.parent().unwrap_or(Path::new(""));
     dir.file_name().is_some() && (dir.is_absolute() || dir.is_dir())
 }

@@ -36,14 +36,16 @@ const WAITS_AFTER: Duration = Duration::from_secs(1);
 /// The interval of the jobs that need not run in each round, such as the check for idle clients.
 const SLOW_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Runs a round at once, and then one for each note in `beats`, until the node ends. `beats` must
-/// have no buffer, so that there is a heartbeat between any two rounds.
-pub fn run(shared: &Arc<Shared>, roster: LinkedPeers, beats: &Receiver<()>) {
+/// Runs a round at once, and then one after each heartbeat, until the node ends. `beats` brings the
+/// times at which the heartbeats began.
+pub fn run(shared: &Arc<Shared>, roster: LinkedPeers, beats: &Receiver<Instant>) {
     let mut housekeeper = Housekeeper::new(shared, roster);
     while !shared.stop.is_set() {
         housekeeper.run_round();
-        // The thread `heartbeat` drops the sender when it ends.
-        if beats.recv().is_err() {
+        let ended = Instant::now();
+        // Some jobs count on a heartbeat that carries their results before the next round. The
+        // thread `heartbeat` drops the sender when it ends.
+        if !beats.iter().any(|began| began >= ended) {
             return;
         }
     }

@@ -12,15 +12,16 @@ use nodesync_raft::replica::{Alarm, Input};
 use crate::state::shared::Shared;
 
 /// Raises the heartbeat alarm until the node ends, each time with a reading of the wall clock.
-/// After each heartbeat, a note in `beats` starts a round of the thread `housekeeping`.
-pub fn run_heartbeat(shared: &Shared, stopped: &Receiver<()>, beats: &Sender<()>) {
+/// After each heartbeat, its start time in `beats` starts a round of the thread `housekeeping`.
+pub fn run_heartbeat(shared: &Shared, stopped: &Receiver<()>, beats: &Sender<Instant>) {
     while !shared.stop.is_set() {
         // Either the deadline has passed, or a note says that the node ends. No check is needed
         // here, because an early alarm does no harm.
         sleep_until(shared.core.watch(Alarm::Heartbeat), stopped);
+        let began = Instant::now();
         shared.core.step_with_clock([Input::Alarm(Alarm::Heartbeat)]);
         // Never wait: if the former round still runs, this heartbeat starts none.
-        let _ = beats.try_send(());
+        let _ = beats.try_send(began);
     }
 }
 
