@@ -119,7 +119,8 @@ pub enum Route {
 /// Something that the connection has asked of its node or of its front end.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Action {
-    /// Commands that share a run, each in its byte form.
+    /// Commands that share a run, each in its byte form. KEYS and SCAN read the store without
+    /// the node, so their run has none.
     Run(Route, Vec<Vec<u8>>),
     Stamp(Vec<Write>),
     Ask(NodeRequest),
@@ -144,6 +145,9 @@ pub fn unbatched(log: &[Action]) -> Vec<Action> {
             } else {
                 *route
             };
+            if commands.is_empty() {
+                return vec![Action::Run(route, Vec::new())];
+            }
             commands.iter().map(|command| Action::Run(route, vec![command.clone()])).collect()
         }
         Action::Stamp(writes) => {
@@ -170,6 +174,8 @@ pub struct FakeNode {
     reading: RefCell<Vec<Vec<u8>>>,
     /// Their route, unless they follow a ReadIndex at once.
     read_route: Cell<Route>,
+    /// True from the start of a run of eventual reads until it is recorded.
+    reads_locally: Cell<bool>,
     /// True once the connection has read undrained writes: the next batch is an eventual session's.
     is_update: Cell<bool>,
     /// The end of the client's job.
@@ -219,6 +225,7 @@ impl FakeNode {
             status: replica.status(),
             log: RefCell::default(),
             reading: RefCell::default(),
+            reads_locally: Cell::default(),
             read_route: Cell::new(Route::Local),
             is_update: Cell::default(),
             search_end: RefCell::default(),
@@ -245,9 +252,11 @@ impl FakeNode {
 
     /// Records the local read that has ended, if there is one.
     fn note_local_read(&self) {
-        let commands = self.reading.take();
+        let (commands, has_begun) = (self.reading.take(), self.reads_locally.take());
         if !commands.is_empty() {
             self.note(Action::Run(self.read_route.get(), commands));
+        } else if has_begun {
+            self.note(Action::Run(Route::Local, commands));
         }
     }
 
@@ -531,8 +540,9 @@ impl Monitoring for FakeNode {
     }
 
     /// Notices that a piece of work begins, so a local read before it has ended.
-    fn count(&self, _: RunKind) {
+    fn count(&self, kind: RunKind) {
         self.note_local_read();
+        self.reads_locally.set(kind == RunKind::LocalRead);
     }
 
     fn count_answered(&self, _: &Profile, _: &CommandStats, _: Option<AwaitedEntry>) {}

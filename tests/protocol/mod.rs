@@ -208,6 +208,17 @@ fn sessions_follow_their_scripts() {
     }
 }
 
+/// The lines of a transcript, except those that say when the connection has read and flushed. Cold
+/// values change that, because reader threads load them.
+fn without_reads(transcript: &str) -> Vec<&str> {
+    let timing = ["    read index", "    applied", "    local", "    flush"];
+    let is_kept = |line: &&str| !timing.iter().any(|start| line.starts_with(start));
+    let mut lines: Vec<&str> = transcript.lines().filter(is_kept).collect();
+    // A read registers its keys again when its values are loaded.
+    lines.dedup_by(|line, before| line == before && line.starts_with("    may cache"));
+    lines
+}
+
 #[test]
 fn sessions_follow_their_scripts_with_every_value_cold() {
     let (mut differences, mut has_cold) = (Vec::new(), false);
@@ -217,13 +228,11 @@ fn sessions_follow_their_scripts_with_every_value_cold() {
         runner.0.node.store.get_mut().force_cold();
         let expected = std::fs::read_to_string(&script).unwrap();
         let found = goldenscript::generate(&mut runner, &expected).expect("the script runs");
-        // A deferred read waits until the earlier replies are written. That changes no byte.
-        let flush = "    flush\n";
-        let found = if expected.contains(flush) { found } else { found.replace(flush, "") };
+        let (found, expected) = (without_reads(&found), without_reads(&expected));
         has_cold |=
             runner.0.node.store.get_mut().writer.store().published.residency.counts().cold_keys > 0;
         if found != expected {
-            let lines = found.lines().zip(expected.lines()).filter(|(own, other)| own != other);
+            let lines = found.iter().zip(&expected).filter(|(own, other)| own != other);
             differences.push(format!("{}: {:?}", script.display(), Vec::from_iter(lines.take(3))));
         }
     }
