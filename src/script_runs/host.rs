@@ -161,7 +161,7 @@ pub trait ScriptNode {
 
     /// Answers a request that changes nothing. For a PUBLISH, only counts the subscribers. `None`
     /// if a script may not make the request.
-    fn answer(&self, question: &NodeRequest) -> Option<Reply>;
+    fn answer(&self, request: &NodeRequest) -> Option<Reply>;
 
     /// Runs a disk read on a reader thread, and then wakes the scripts.
     fn load(&self, job: ReaderJob) {
@@ -750,16 +750,16 @@ impl CallTarget for Workspace {
         self.transaction.show_expiries(outcome).map_err(|abort| self.stop(self.aborted(abort)))
     }
 
-    fn answer(&mut self, question: &NodeRequest) -> Result<Option<Reply>, Stopped> {
-        match question {
+    fn answer(&mut self, request: &NodeRequest) -> Result<Option<Reply>, Stopped> {
+        match request {
             NodeRequest::Time if let Some(speculating) = &mut self.speculating => {
                 let time = &mut speculating.branches.time;
-                *time = time.take().or_else(|| self.node.answer(question));
+                *time = time.take().or_else(|| self.node.answer(request));
                 return Ok(time.clone());
             }
             NodeRequest::Time if self.time.is_some() => return Ok(self.time.clone()),
             NodeRequest::Time => {
-                self.time = self.node.answer(question);
+                self.time = self.node.answer(request);
                 return Ok(self.time.clone());
             }
             NodeRequest::Publish(publication) => {
@@ -767,7 +767,7 @@ impl CallTarget for Workspace {
             }
             _ => {}
         }
-        Ok(self.node.answer(question))
+        Ok(self.node.answer(request))
     }
 }
 

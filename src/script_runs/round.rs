@@ -526,7 +526,7 @@ impl Round {
             JobStep::Guard(_) => Reply::Null,
             JobStep::Logged(encoded) => {
                 let command = Command::decode_all(encoded).next().and_then(Result::ok);
-                self.run_bundled(command.expect("the session has encoded it"))?
+                self.run_bundled(command.expect("the connection has encoded it"))?
             }
         })
     }

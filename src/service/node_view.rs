@@ -188,7 +188,7 @@ pub trait StoreReads {
 /// Commands that the node executes for the client: node requests, subscriptions, scripts, queries.
 pub trait NodeCommands {
     /// Answers a request to the node. The connection itself answers WAIT, CHANGES and `Listen`.
-    fn answer(&self, profile: &Profile, question: &NodeRequest) -> Reply;
+    fn answer(&self, profile: &Profile, request: &NodeRequest) -> Reply;
 
     /// Changes the subscriptions of the client. Calls `say` for each message that was published to
     /// the client before the change.

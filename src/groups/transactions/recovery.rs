@@ -49,7 +49,7 @@ pub(super) struct Recovery {
 
 /// The recovery steps under way for one transaction.
 struct Inquiry {
-    question: RecoveryStep,
+    recovery_step: RecoveryStep,
     /// The number of steps without a result.
     open: usize,
     have_all_answered: bool,
@@ -104,12 +104,12 @@ impl Recovery {
             if is_in_transfer && now.since(self.seen[&id].1) < cx.settings.request_timeout {
                 continue;
             }
-            let (question, asked) = if layout.has_log(decider) {
+            let (recovery_step, asked) = if layout.has_log(decider) {
                 (RecoveryStep::Decider, vec![decider])
             } else {
                 (RecoveryStep::Survivors, remaining(layout, peers.iter().chain([&decider])))
             };
-            self.ask(cx, steps, (id, question), &asked, Action::Resolve { log: decider.log });
+            self.ask(cx, steps, (id, recovery_step), &asked, Action::Resolve { log: decider.log });
         }
         for (id, unfinished) in decisions {
             let (asked, finish) =
@@ -140,7 +140,7 @@ impl Recovery {
         &mut self,
         cx: &Context<'_>,
         steps: &mut Steps,
-        (id, question): (TransactionId, RecoveryStep),
+        (id, recovery_step): (TransactionId, RecoveryStep),
         asked: &[Participant],
         action: Action,
     ) {
@@ -151,7 +151,7 @@ impl Recovery {
             asked
                 .iter()
                 .for_each(|peer| steps.add_for_recovery(peer.group, id, action.clone(), deadline));
-            self.inquiries.insert(id, Inquiry::new(question, asked.len()));
+            self.inquiries.insert(id, Inquiry::new(recovery_step, asked.len()));
         }
     }
 
@@ -171,7 +171,7 @@ impl Recovery {
             }
             Ok(Outcome::Done) => {}
             // A group that has refused `finish` will ask for the decision itself.
-            Ok(Outcome::Nil) if inquiry.question != RecoveryStep::Unfinished => {}
+            Ok(Outcome::Nil) if inquiry.recovery_step != RecoveryStep::Unfinished => {}
             _ => inquiry.have_all_answered = false,
         }
         inquiry.open -= 1;
@@ -183,7 +183,7 @@ impl Recovery {
     /// Logs the decision that the answers show. If they show none, the next check asks again.
     fn conclude(&mut self, cx: &mut Context<'_>, steps: &mut Steps, id: TransactionId) {
         let Some(inquiry) = self.inquiries.remove(&id) else { return };
-        let action = match (inquiry.question, inquiry.is_committed) {
+        let action = match (inquiry.recovery_step, inquiry.is_committed) {
             // `Salvage` commits like `Finish`, even though this group has answered a `resolve`.
             (RecoveryStep::Survivors, Some(true)) => Action::Salvage,
             (RecoveryStep::Decider | RecoveryStep::Survivors, Some(is_committed)) => {
@@ -211,8 +211,8 @@ impl Recovery {
 }
 
 impl Inquiry {
-    fn new(question: RecoveryStep, open: usize) -> Inquiry {
-        Inquiry { question, open, have_all_answered: true, is_committed: None }
+    fn new(recovery_step: RecoveryStep, open: usize) -> Inquiry {
+        Inquiry { recovery_step, open, have_all_answered: true, is_committed: None }
     }
 }
 

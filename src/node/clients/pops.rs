@@ -153,7 +153,7 @@ impl BlockedClients {
         if self.is_replica.load(Ordering::Relaxed) != is_replica {
             self.is_replica.store(is_replica, Ordering::Relaxed);
             // A client that joins after this lock finds the new role by itself.
-            let clients: Vec<_> = self.table.lock().ways().cloned().collect();
+            let clients: Vec<_> = self.table.lock().handles().cloned().collect();
             ConnectedClient::wake_all(clients.into_iter());
         }
     }

@@ -263,7 +263,7 @@ pub fn write(out: &mut Vec<u8>, shape: ReplyShape, reply: &Reply) {
         }
         (_, Reply::Streamed(string)) => return write(out, shape, &Reply::Bulk(string.to_value())),
         (_, Reply::Deferred(deferred)) => return write(out, shape, &deferred.load()),
-        (_, Reply::Remote(_)) => unreachable!("`Parts` relays a remote reply"),
+        (_, Reply::Remote(_)) => unreachable!("`PartialReply` relays a remote reply"),
         (_, Reply::Keyed(items)) => return write(out, shape, &Reply::pairs(items)),
         (_, Reply::ByProtocol(both)) => return write(out, shape, &both[0]),
         (_, Reply::Elements(_)) => {

@@ -435,7 +435,7 @@ pub fn write(out: &mut Output, reply: &Reply, resp3: bool) {
         Reply::Set(items) => put_items(out, if resp3 { b'~' } else { b'*' }, items, resp3),
         Reply::Push(items) => put_items(out, if resp3 { b'>' } else { b'*' }, items, resp3),
         Reply::Deferred(deferred) => write(out, &deferred.load(), resp3),
-        Reply::Remote(_) => unreachable!("`Parts` relays a remote reply"),
+        Reply::Remote(_) => unreachable!("`PartialReply` relays a remote reply"),
         Reply::Several(replies) => replies.iter().for_each(|reply| write(out, reply, resp3)),
         Reply::Keyed(items) if resp3 => {
             put_header(out, b'%', items.len() / 2);

@@ -163,9 +163,9 @@ impl ScriptNode for RestrictedNode {
         self.was_asked.get()
     }
 
-    fn answer(&self, question: &NodeRequest) -> Option<Reply> {
-        if matches!(question, NodeRequest::Time) {
-            return self.node.answer(question);
+    fn answer(&self, request: &NodeRequest) -> Option<Reply> {
+        if matches!(request, NodeRequest::Time) {
+            return self.node.answer(request);
         }
         self.was_asked.set(true);
         None

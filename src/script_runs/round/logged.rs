@@ -58,7 +58,7 @@ impl Round {
             unreachable!("the caller has looked")
         };
         let command = Command::decode_all(encoded).next().and_then(Result::ok);
-        let command = command.expect("the session has encoded it");
+        let command = command.expect("the connection has encoded it");
         // Without space the leader would refuse the scripts of the entry too.
         let lacks_space = job.caller.growth_refusal.is_some();
         if lacks_space && command.grows() || !self.with(|workspace| is_served(workspace, &command))

@@ -244,7 +244,7 @@ mod tests {
         assert_eq!(
             sweeper.next(None, &store),
             BackgroundStep::Sleep(IDLE),
-            "a follower does nothing"
+            "a follower proposes nothing"
         );
         assert_eq!(store.stats().keys, 1);
         assert_eq!(sweep(&mut sweeper, &mut writer, 1_051), 1);

@@ -333,7 +333,7 @@ impl<L> WaitingPops<L> {
     }
 
     /// The handles of all blocked clients.
-    pub fn ways(&self) -> impl Iterator<Item = &L> {
+    pub fn handles(&self) -> impl Iterator<Item = &L> {
         self.clients.values().map(|client| &client.handle)
     }
 

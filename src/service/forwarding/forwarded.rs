@@ -106,8 +106,8 @@ byte_form!(enum SubscribersQuery {
 
 impl SubscribersQuery {
     /// The query for a node request, if that is a subcommand of PUBSUB.
-    pub fn of(question: &NodeRequest) -> Option<SubscribersQuery> {
-        Some(match question {
+    pub fn of(request: &NodeRequest) -> Option<SubscribersQuery> {
+        Some(match request {
             NodeRequest::ActiveChannels { kind, pattern } => SubscribersQuery::Matching {
                 is_sharded: *kind == TopicKind::Shard,
                 pattern: pattern.clone(),

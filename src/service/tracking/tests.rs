@@ -19,13 +19,13 @@ fn keys(names: &str) -> Vec<Key> {
 
 /// Records each message and its receivers.
 fn hear(said: &mut Vec<String>) -> impl FnMut(InvalidatedKeys, Vec<u64>) {
-    |stale, ways| {
+    |stale, handles| {
         let names = |keys: Vec<Key>| {
             let names = keys.iter().map(|key| String::from_utf8_lossy(key).into_owned());
             names.collect::<Vec<_>>().join(" ")
         };
         let words = stale.map_or("all".into(), names);
-        said.extend(ways.iter().map(|way| format!("{way}: {words}")));
+        said.extend(handles.iter().map(|way| format!("{way}: {words}")));
     }
 }
 
