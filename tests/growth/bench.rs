@@ -3,8 +3,10 @@
 use std::sync::Arc;
 
 use nodesync::allocations;
-use nodesync::commands::Cost;
+use nodesync::commands::{Command, Cost, Estimate};
 use nodesync::protocol::Limits;
+use nodesync::store::{AppliedSizes, Store};
+use nodesync::testing::replay::with_parsed;
 use nodesync::types::{Consistency, WorkingMemory};
 use nodesync::values::steps;
 
@@ -86,7 +88,9 @@ impl Bench {
         let before = steps::counted();
         let memory = allocations::measure(|| self.serve(&bytes));
         let steps = steps::counted() - before;
-        let stated = self.driven.node.store.borrow_mut().stated.take().unwrap_or_default();
+        let stated = self.driven.node.store.borrow_mut().stated.take();
+        let stated = stated.filter(|cost| *cost != Cost::default());
+        let stated = stated.unwrap_or_else(|| cost_of_reads(&store, &measured));
         self.check(&measured)?;
         Ok(Measured {
             counts: Counts { steps, allocated: memory.total, held: memory.peak },
@@ -173,6 +177,17 @@ impl Bench {
             _ => Ok(()),
         }
     }
+}
+
+/// The cost that the reads among these requests state. Walks and slow reads use the store directly,
+/// so the node does not see them.
+fn cost_of_reads(store: &Store, requests: &[Request]) -> Cost {
+    let cost = |request: &Request| {
+        let words: Vec<&[u8]> = request.words.iter().map(|word| word.as_bytes()).collect();
+        let estimate = |read: &Command<'_>| Estimate::new(AppliedSizes(Some(store))).next(read);
+        with_parsed(&words, |command| (!command.is_write()).then(|| estimate(&command))).ok()?
+    };
+    requests.iter().filter_map(cost).fold(Cost::default(), |sum, cost| sum + cost)
 }
 
 /// The lines of RESP2 replies, each with the string that it announces.

@@ -80,7 +80,7 @@ fn substituted(word: &str, n: usize) -> String {
     let texts = ["long", "word", "line", "tag", "library", "document", "quoted", "patch"];
     let mut names = texts.into_iter().chain(NUMBERS);
     match names.find_map(|name| Some((name, rest.strip_prefix(name)?))) {
-        Some((name, after)) => format!("{before}{}{after}", value(name)),
+        Some((name, after)) => format!("{before}{}{}", value(name), substituted(after, n)),
         None => word.to_owned(),
     }
 }

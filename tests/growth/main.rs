@@ -5,7 +5,7 @@
 //! scripts and store. The test counts steps (`values::steps`) and allocated bytes, never seconds.
 //! `costs` compares the counts with what each command states. `--nocapture` prints them.
 //!
-//! Left out: a fake plays the node, so of INFO, CLIENT LIST, PUBLISH and other questions to the
+//! Left out: a fake plays the node, so of INFO, CLIENT LIST, PUBLISH and other requests to the
 //! node only the request is counted. Its clock stands still, so nothing expires.
 
 // Only a build with debug assertions counts steps.
