@@ -23,8 +23,8 @@
 //! A `transaction` and the `effects` of scripts have the keys that they watch, then their commands.
 //! `@7` is the feature level that a command needs, unless that is the first one.
 //!
-//! A line lists only the reads that pass through the node. KEYS, SCAN, a blocking XREAD and the slow
-//! reads of reader threads use the store directly.
+//! A line lists only the reads that pass through the node. KEYS, SCAN, a blocking XREAD and the
+//! slow reads of reader threads use the store directly.
 //!
 //! Nothing here prints a `Debug` form, so a rename in the source changes no transcript.
 
