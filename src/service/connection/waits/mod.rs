@@ -36,9 +36,9 @@ mod searching;
 mod shell_requests;
 pub mod writing;
 
-use bytes::Bytes;
 use std::mem;
 
+use bytes::Bytes;
 use nodesync_base::clock::Now;
 use nodesync_base::types::{Rejected, Unserved};
 use nodesync_protocol::{NodeRequest, Reply, UnblockMode};
