@@ -73,7 +73,7 @@ struct KeptReply {
     reserved: Reserved,
     /// The long values that the reply shares with the store, until the store replaces them.
     stored: Vec<Value>,
-    /// The time of the latest window, which may have been empty.
+    /// The time of the latest window, or of a call that began or polled a short load.
     read_at: Now,
 }
 

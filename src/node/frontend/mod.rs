@@ -1,7 +1,8 @@
 //! The front ends: the code that reads clients' sockets and writes their replies.
 //!
 //! There are two, chosen by `--io`: event loops, and a blocking thread for each client. Both drive
-//! the same state machine of a connection, from `nodesync_service`, which does no I/O. A peer's
+//! the same state machine of a connection, from `nodesync_service`, which does no I/O. A thread's
+//! client moves to a loop when it subscribes, blocks, stalls or overlaps requests. A peer's
 //! connection always gets a thread of the pool (`peers/receiver.rs`).
 //!
 //! | file | idea |

@@ -4,10 +4,10 @@
 //! A write executes on the apply thread, which does not know the client. The store only times long
 //! executions (`store/timer.rs`) and reports each with a fingerprint of its command.
 //!
-//! A slow execution enters SLOWLOG at once, because its client may be at another node, or gone. If
-//! a client of this node then reports a slow request with the same fingerprint, that request
-//! *claims* the execution and replaces the entry. An execution that is long enough to have delayed
-//! other clients is a *cause* (`slow_log.rs`).
+//! A slow execution of at least 1 ms enters SLOWLOG at once, because its client may be at another
+//! node, or gone. If a client of this node then reports a slow request with the same fingerprint,
+//! that request *claims* the execution and replaces the entry. An execution that is long enough to
+//! have delayed other clients is a *cause* (`slow_log.rs`).
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Weak};

@@ -40,7 +40,8 @@ const MIGRATIONS_MAX: usize = 16;
 /// The most keys that are read, sent and deleted together.
 const BATCH_KEYS_MAX: usize = 256;
 
-/// A batch takes no further key once it has loaded this many bytes of values from the disk.
+/// With one group, a batch takes no further key once it has loaded this many bytes of values from
+/// the disk.
 const LOADED_BYTES_MAX: usize = 4 << 20;
 
 /// The number of commands that [`put_reads`] writes for a key.

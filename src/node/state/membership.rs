@@ -1,5 +1,5 @@
 //! The facts about the cluster's membership that are not in the Raft log: the founders, the reason
-//! why this node cannot join, and the changes that clients have requested with MEMBER.
+//! why this node cannot join, and the changes that MEMBER or a link to a moved peer has requested.
 //!
 //! A client's loop must not wait for the log. So it queues the change here, and the node wakes the
 //! client when the change has made progress. The thread `sweep` proposes one change at a time.

@@ -172,7 +172,7 @@ impl<S: Read + Write> Link<S> {
         Ok(&self.buffer[start..self.end])
     }
 
-    /// Tells the source that the stream is applied up to `offset`. Call it about once a second.
+    /// Acknowledges `offset` to the source, deliberately one byte off. Call it about once a second.
     ///
     /// The source's WAIT counts these acknowledgements, and the source drops a replica that is
     /// silent for `repl-timeout`.

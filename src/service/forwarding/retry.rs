@@ -79,8 +79,8 @@ impl RetryPolicy {
     }
 }
 
-/// A pause that doubles with each attempt. The first refusal needs no pause, because it has brought
-/// new hints about the owner.
+/// A pause that doubles with each attempt. Up to one attempt there is none, because an early
+/// refusal brings new hints about the owner.
 pub fn backoff(attempts: u32) -> Duration {
     match attempts {
         0 | 1 => Duration::ZERO,

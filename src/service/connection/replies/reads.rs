@@ -1,6 +1,8 @@
 //! A long pipeline of reads must not hold all its values at once. So the reads of a run (a batch of
-//! pipelined commands) execute one by one, and each reply is encoded before the next read. The loop
-//! stops when the output is full, and the unanswered reads become the rest of their run.
+//! pipelined commands) execute one by one, and each reply is encoded before the next read. A
+//! request between two reads that needs no store, such as PING or TIME, is *deferred* until its
+//! turn. The loop stops when the output is full, or when a deferred request must wait for the node.
+//! The unanswered reads become the rest of their run.
 //!
 //! ```text
 //! while connection.has_next_read() {
@@ -18,8 +20,8 @@ use crate::connection::Connection;
 use crate::connection::runs::run::ReadCursor;
 
 impl Connection {
-    /// True if the oldest run has a further read. If a PUBLISH comes next instead, this call sends
-    /// the message and ends the reads.
+    /// True if the oldest run has a further read. A run holds a PUBLISH as a transaction of its
+    /// own. If such a message comes next, this call sends it and ends the reads.
     #[inline(always)]
     pub(crate) fn has_next_read(&mut self) -> bool {
         let run = self.runs.current_mut();

@@ -1,6 +1,7 @@
 //! A node forwards commands for slots of other Raft groups, so most clients never get MOVED. But a
-//! *slot-aware* client (a Redis Cluster client) caches the owner of each slot, and needs MOVED to
-//! learn that its cache is stale. This file decides which requests get that reply.
+//! *slot-aware* client, which opts in by a connection name that begins with `slot-aware`, caches
+//! the owner of each slot. It needs MOVED to learn that its cache is stale. This file decides which
+//! requests get that reply.
 
 use nodesync_base::types::groups::key_slot;
 use nodesync_commands::table::{Args, ReplyShape};

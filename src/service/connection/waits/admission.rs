@@ -1,7 +1,6 @@
-//! A run (a batch of commands) or a request to the node may not be allowed to begin yet: CLIENT
-//! PAUSE is on, the node has just started, the cluster's feature level is unknown, a long request
-//! lacks memory, or the client has sent a wrong password. The connection then sleeps, and tries
-//! again until its deadline.
+//! A run (a batch of commands) or a request to the node may not be allowed to begin yet. It waits
+//! until CLIENT PAUSE ends. It waits up to a deadline if the node has just started, the cluster's
+//! feature level is unknown, or a long request lacks memory. And a wrong password delays its reply.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -6,8 +6,9 @@
 //! The next part is written only when the socket has taken the previous one. So a slow replica
 //! holds up no write: the feed forgets the replica's next changes, and the replica is dropped.
 //!
-//! A *tool* is a client that sends SYNC instead. It gets the same bytes without the `+FULLRESYNC`
-//! line. At a node without a feed, its connection ends after the file.
+//! A *tool* is a client that sends SYNC instead. It gets a file and a stream too, but no
+//! `+FULLRESYNC` line, renamed commands or deltas. At a node without a feed, its connection ends
+//! after the file.
 
 use std::time::Duration;
 
