@@ -18,6 +18,7 @@ impl Span {
     }
 
     /// The bytes `start..end` of a request.
+    #[inline]
     pub fn new(start: usize, end: usize) -> Span {
         let narrow = |at| u32::try_from(at).expect("limits keep requests below 4 GiB");
         Span { start: narrow(start), end: narrow(end) }

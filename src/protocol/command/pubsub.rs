@@ -270,6 +270,7 @@ pub fn help(_: Args<'_>, _: &'static [CommandSpec]) -> Result<Reply, Reply> {
 }
 
 /// Refuses a command that RESP2's subscriber mode does not allow.
+#[inline]
 pub fn check_subscriber_mode(conn: &ConnState, spec: &CommandSpec) -> Result<(), Reply> {
     const ALLOWED: [&str; 9] = [
         "subscribe",

@@ -227,6 +227,7 @@ impl CallCounter {
     }
 
     /// Counts the reply to the next command. `error` is the code of an error reply.
+    #[inline]
     pub fn answer(&mut self, error: Option<Cow<'static, str>>) {
         if let Some(entry) = self.run.counts.get_mut(self.next.0) {
             entry.failed += u64::from(error.is_some());

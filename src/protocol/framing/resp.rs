@@ -200,6 +200,7 @@ impl Parser {
     }
 
     /// Reads the `*` line and returns the number of words.
+    #[inline(always)]
     fn begin(&mut self, unread: &[u8], bounds: &RequestLimits) -> Result<Option<usize>, String> {
         let count = match unread {
             [] => return Ok(None),
@@ -293,7 +294,7 @@ impl DiscardedRequest {
 }
 
 /// The word whose `$` line is at `at`, if it is complete, valid and within the bounds.
-#[inline]
+#[inline(always)]
 fn whole_word(unread: &[u8], at: usize, bounds: &RequestLimits) -> Option<Span> {
     let [b'$', line @ ..] = unread.get(at..)? else { return None };
     let LengthLine::Is(len, line_len) = length_line(line) else { return None };

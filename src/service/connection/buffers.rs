@@ -123,6 +123,7 @@ impl Connection {
     }
 
     /// The memory of the client's requests, replies and subscriptions.
+    #[inline]
     pub(super) fn buffered_bytes(&self) -> usize {
         let commands = self.run().own_bytes()
             + self.runs.later_bytes()

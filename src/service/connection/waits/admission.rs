@@ -100,7 +100,7 @@ impl Hold {
 }
 
 /// `None` if the launched run may begin. `batch` has the commands of a write.
-#[inline]
+#[inline(always)]
 pub(super) fn hold_of_run(conn: &Connection, view: &impl NodeView, batch: &[u8]) -> Option<Hold> {
     let (run, kind) = (conn.run(), conn.run().kind());
     let paused_until = view.paused_until(|| changes_data(view, run, kind, batch));

@@ -256,7 +256,8 @@ impl Connection {
         let mut wait = mem::replace(&mut self.wait, Wait::Stepping);
         let next = step(&mut wait, self);
         if matches!(self.wait, Wait::Stepping) {
-            mem::swap(&mut self.wait, &mut wait);
+            // The placeholder owns nothing, and an assignment would call the drop of a `Wait`.
+            mem::forget(mem::replace(&mut self.wait, wait));
         }
         next
     }
