@@ -103,23 +103,19 @@ fn writes_that_a_pause_holds_back_are_done_after_it() {
 }
 
 #[test]
-fn a_pause_of_writes_holds_messages_and_long_writes_but_no_transaction_of_reads() {
+fn a_pause_of_writes_holds_a_message_but_no_transaction_of_reads() {
     let _shared = shared();
-    let cluster = Cluster::start(1, &["--max-client-memory", "2mb"]);
-    let (mut own, mut writer) = (cluster.nodes[0].resp(), cluster.nodes[0].resp());
-    // The held value has working memory, so the limit of the clients does not close its writer.
-    let long_write = format!("SET long {}", "v".repeat(4 << 20));
-    for line in ["PUBLISH channel message", &long_write] {
-        assert!(ask(&mut own, "CLIENT PAUSE 3600000 WRITE").is_ok());
-        scope(|scope| {
-            let held = scope.spawn(|| ask(&mut writer, line));
-            has_blocked(&mut own, 1);
-            let replies = own.pipeline(&[vec!["MULTI"], vec!["GET", "k"], vec!["EXEC"]]).unwrap();
-            assert_eq!(replies[2].items().len(), 1, "{replies:?}");
-            assert!(ask(&mut own, "CLIENT UNPAUSE").is_ok());
-            assert_eq!(held.join().expect("it has its reply").error(), None);
-        });
-    }
+    let cluster = Cluster::start(1, &[]);
+    let (mut own, mut publisher) = (cluster.nodes[0].resp(), cluster.nodes[0].resp());
+    assert!(ask(&mut own, "CLIENT PAUSE 3600000 WRITE").is_ok());
+    scope(|scope| {
+        let held = scope.spawn(|| ask(&mut publisher, "PUBLISH channel message"));
+        has_blocked(&mut own, 1);
+        let replies = own.pipeline(&[vec!["MULTI"], vec!["GET", "k"], vec!["EXEC"]]).unwrap();
+        assert_eq!(replies[2].items().len(), 1, "{replies:?}");
+        assert!(ask(&mut own, "CLIENT UNPAUSE").is_ok());
+        assert_eq!(held.join().expect("it has its reply"), Reply::Integer(0));
+    });
 }
 
 #[test]

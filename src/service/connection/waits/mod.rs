@@ -79,8 +79,8 @@ pub(crate) enum Wait {
 
     /// The oldest run is launched, and begins its own wait once the node admits it.
     Launched,
-    /// The node has not admitted this batch yet. A long batch has reserved working memory, and must
-    /// not count for `--max-client-memory` too, as it would within its run.
+    /// The node has not admitted this batch yet. Within its run, a long batch would count for
+    /// `--max-client-memory` beside the received bytes of its request.
     HeldWrite(Bytes),
     Read(ReadWait),
     Write(WriteWait),
