@@ -196,6 +196,14 @@ fn an_edit_rotates_the_key_and_only_the_value_none_removes_it() {
         node.flags.retain(|flag| flag != "--feature-level=10");
         restart_with_key(node, old);
     }
+    // A key that leaves all files before the cluster has taken it is gone. At the level, a node
+    // archives only once its declaration is in the log.
+    for node in &cluster.nodes {
+        eventually("the level rises", SOON, || {
+            (node.info_number("feature_level") > 10).then_some(())
+        });
+    }
+    archive_a_write(&cluster.nodes[2]);
     let restart_all = |cluster: &mut Cluster, value: &str| {
         cluster.nodes.iter_mut().for_each(|node| restart_with_key(node, value));
         cluster.wait_until_ready();
