@@ -15,7 +15,7 @@ impl Connection {
     /// afterwards.
     pub fn space(&mut self) -> &mut [u8] {
         self.save_requests();
-        self.responder.output().shrink_to(KEEP_BYTES);
+        self.responder.writer.output.shrink_to(KEEP_BYTES);
         self.reader.space(self.state.profile.protocol)
     }
 
@@ -24,7 +24,7 @@ impl Connection {
     /// # Panics
     /// If the space was shorter.
     pub fn filled(&mut self, len: usize) {
-        self.reader.filled(len);
+        self.reader.input.filled(len);
     }
 
     /// The number of received bytes that no request has consumed yet.
@@ -62,7 +62,7 @@ impl Connection {
 
     /// The bytes that the front end writes to the client.
     pub fn output(&mut self) -> &mut Output {
-        self.responder.output()
+        &mut self.responder.writer.output
     }
 
     /// True if replies wait for space in the output.
@@ -82,10 +82,10 @@ impl Connection {
     /// `bytes_max` and no reply is partly written, the connection ends with an error, and this
     /// returns true.
     pub fn buffer_unread(&mut self, bytes_max: usize) -> bool {
-        let unread = self.responder.keep_unread();
+        let unread = self.responder.writer.keep_unread();
         let is_between_replies = !self.runs.owes_replies()
-            && !self.responder.writer().is_within_reply()
-            && !self.responder.has_node_request();
+            && !self.responder.writer.is_within_reply()
+            && self.responder.node_request.is_none();
         // A replica's wait never ends, and a request that waits for memory has not begun.
         let awaits_no_reply =
             matches!(self.wait, Wait::Idle | Wait::Memory) || self.profile().is_replica;
@@ -104,16 +104,16 @@ impl Connection {
     pub fn trim_buffers(&mut self) {
         self.save_requests();
         self.reader.trim_idle();
-        self.runs.current_mut().trim();
+        self.runs.current.trim();
         self.state.calls.trim();
-        self.responder.output().shrink_to(IDLE_BYTES);
+        self.responder.writer.output.shrink_to(IDLE_BYTES);
     }
 
     /// Like [`Connection::trim_buffers`], but keeps no space for the next read or reply.
     pub fn fit_buffers(&mut self) {
         self.trim_buffers();
         self.reader.fit();
-        self.responder.output().shrink_to(0);
+        self.responder.writer.output.shrink_to(0);
     }
 
     /// The memory of the client, without the values that it shares with the store.
@@ -135,7 +135,7 @@ impl Connection {
 
     /// Increases whenever the client begins to share values with the store.
     pub fn held_revision(&self) -> u64 {
-        self.responder.held_revision() + self.runs.early_answer_count()
+        self.responder.writer.held_revision() + self.runs.early_answer_count()
     }
 
     /// Calls a function for each shared value in the replies that the client has not got.

@@ -68,7 +68,7 @@ impl Connection {
 
     /// Notes that the client must not cache the keys that the run reads.
     pub(super) fn forbid_caching(&mut self) {
-        self.uncached.clone_from(&self.runs.current().keys.read);
+        self.uncached.clone_from(&self.runs.current.keys.read);
     }
 
     /// Forbids caching if a reply of the run may depend on keys that the client has not named.

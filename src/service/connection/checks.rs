@@ -13,7 +13,6 @@ use nodesync_base::allocations::{self, Allocations, Meter, SLACK_BYTES};
 use nodesync_protocol::ConnState;
 
 use super::Connection;
-use super::runs::RunQueue;
 use super::waits::Wait;
 
 /// A connection may hold this much that is not counted: its names, and short lists that it reuses.
@@ -46,7 +45,7 @@ impl Connection {
 
     /// The counted bytes, and the capacity of long blocks that is not resident yet.
     fn allocated_bytes(&self) -> usize {
-        self.own_bytes() + self.reader.untouched_bytes() + self.transaction.untouched_bytes()
+        self.own_bytes() + self.reader.input.untouched_bytes() + self.transaction.untouched_bytes()
     }
 
     /// A new connection that keeps alive all that this one shares with its node.
@@ -54,8 +53,7 @@ impl Connection {
         let mut state = ConnState::without_user(self.state.id, Arc::clone(&self.state.server_info));
         state.profile.user = self.profile().user.clone();
         let mut twin = Connection::with_state(state, self.request_timeout);
-        let (value_size, jobs) = self.runs.lasting_state();
-        twin.runs = RunQueue::resumed(value_size, jobs);
+        twin.runs.value_size = self.runs.value_size.clone();
         twin
     }
 }

@@ -95,6 +95,7 @@ use self::waits::Wait;
 pub use self::waits::admission::wrong_password_delay;
 use self::waits::cold_window::ColdReplyWaits;
 use self::waits::read_tasks::ReadTasks;
+use self::waits::reading::ReadWait;
 use self::waits::retrying::Retry;
 use crate::batching::coalescer::{Coalescer, LoopClient, RequestTag, Requester};
 use crate::cold::write_loads::WriteLoads;
@@ -302,7 +303,7 @@ impl Connection {
                 self.poll(view)
             } else if local_reads == LOCAL_READS_MAX {
                 return Some(Next::Yield);
-            } else if self.responder.new_output() >= OUTPUT_BYTES {
+            } else if self.responder.writer.new_len() >= OUTPUT_BYTES {
                 return Some(Next::Flush);
             } else {
                 let next = self.begin_next(view);
@@ -398,16 +399,20 @@ impl Connection {
         }
     }
 
-    /// Ends the wait of a client that has left.
+    /// Undoes the wait's registrations at the node, because the client has left.
     pub fn leave(&mut self, view: &impl NodeView) {
-        self.wait.leave(view);
+        match &self.wait {
+            Wait::Pop(pop) if let Some(id) = pop.blocked_id() => view.leave_queues(id),
+            Wait::Psync(replica) => replica.leave(view),
+            _ => {}
+        }
         self.report(view);
     }
 
     /// The oldest run.
     #[inline]
     fn run(&self) -> &Run {
-        self.runs.current()
+        &self.runs.current
     }
 
     #[inline]
@@ -453,7 +458,7 @@ impl Connection {
 
     /// Lets the connection look up the sizes of values. Without that, all replies count as short.
     pub fn set_sizes(&mut self, value_size: ValueSize) {
-        self.runs.set_sizes(value_size);
+        self.runs.value_size = Some(value_size);
     }
 
     /// Describes the latest [`Next::Ask`] of this client to its coalescer.
@@ -485,13 +490,14 @@ impl Connection {
     /// The encoded reads that come next, if they are too few to be prefetched by themselves. A loop
     /// prefetches the reads of many clients together.
     pub fn short_reads(&self) -> Option<&[u8]> {
-        let reads_next = self.is_about_to_read_locally() || self.wait.awaits_read_index();
+        let awaits_read_index = matches!(self.wait, Wait::Read(ReadWait::Strong));
+        let reads_next = self.is_about_to_read_locally() || awaits_read_index;
         (reads_next && self.run().has_short_reads()).then(|| self.run().unanswered())
     }
 
     /// True while a reader thread works on the next reply.
     pub fn awaits_reader(&self) -> bool {
-        self.wait.awaits_reader()
+        matches!(self.wait, Wait::ColdWindow(_) | Wait::Read(ReadWait::Readers { .. }))
     }
 
     /// True while the client is in the queues of keys, or has not taken the element that it got.

@@ -10,9 +10,7 @@ use nodesync_protocol::Protocol;
 use nodesync_protocol::connection::parked::ParkedConn;
 
 use super::input::RequestReader;
-use super::runs::RunQueue;
 use super::runs::reply_sizes::ValueSize;
-use super::transaction::Transaction;
 use super::transaction::watched::Watched;
 use super::waits::Wait;
 use super::waits::popping::PopWait;
@@ -48,8 +46,7 @@ impl Connection {
         };
         // The router, the checks of indexes and the found level only spare later requests a wait.
         let needs_reader = !self.reader.is_empty() || self.profile().protocol == Protocol::Line;
-        let watched = self.transaction.take_watched();
-        let (value_size, jobs) = self.runs.lasting_state();
+        let watched = mem::take(&mut self.transaction.watched);
         Some(ParkedConnection {
             state: self.state.park(),
             pop,
@@ -57,8 +54,8 @@ impl Connection {
             reader: needs_reader.then(|| Box::new(mem::take(&mut self.reader))),
             // Epochs only tell the transactions in flight apart, and there are none.
             watched: (!watched.is_empty()).then(|| Box::new(watched)),
-            value_size,
-            jobs,
+            value_size: self.runs.value_size.clone(),
+            jobs: self.runs.jobs,
             request_timeout: self.request_timeout,
             launched: self.launched,
             is_by_hand: self.is_by_hand,
@@ -92,9 +89,9 @@ impl ParkedConnection {
         connection.wait = Wait::Pop(self.pop);
         connection.answer_use = self.answer_use;
         connection.reader = self.reader.map(|reader| *reader).unwrap_or_default();
-        connection.transaction =
-            Transaction::watching(self.watched.map(|keys| *keys).unwrap_or_default());
-        connection.runs = RunQueue::resumed(self.value_size, self.jobs);
+        connection.transaction.watched = self.watched.map(|keys| *keys).unwrap_or_default();
+        connection.runs.value_size = self.value_size;
+        connection.runs.jobs = self.jobs;
         connection.launched = self.launched;
         connection.is_by_hand = self.is_by_hand;
         connection.has_stamped = self.has_stamped;

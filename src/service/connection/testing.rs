@@ -51,7 +51,7 @@ impl Connection {
     pub fn finish_without_node(&mut self, outcomes: impl IntoIterator<Item = Outcome>) {
         if self.run().kind() == RunKind::Write {
             let keep = self.repeats_keys();
-            drop(self.runs.current_mut().take_batch(keep));
+            drop(self.runs.current.take_batch(keep));
             self.finish_write(Ok(Vec::from_iter(outcomes)), None);
         } else {
             self.finish_reads(outcomes);

@@ -23,7 +23,8 @@ use self::first_lines::{Detection, ProtocolDetector};
 /// request is skipped, there are no words.
 #[derive(Default)]
 pub(crate) struct RequestReader {
-    input: InputBuffer,
+    /// Only [`RequestReader::consume`] may remove a request, unless the connection closes.
+    pub(super) input: InputBuffer,
     words: Vec<Span>,
     parser: Parser,
     inline: InlineParser,
@@ -63,12 +64,6 @@ impl RequestReader {
             Protocol::Undecided => self.first_lines.needed(),
             _ => self.parser.needed(),
         })
-    }
-
-    /// Adds the first `len` bytes of [`RequestReader::space`] to the input.
-    #[inline]
-    pub fn filled(&mut self, len: usize) {
-        self.input.filled(len);
     }
 
     /// Ends the input with the line feed that its last line lacks. False if there is no memory.
@@ -201,12 +196,6 @@ impl RequestReader {
         self.words.clear();
     }
 
-    /// The last `len` consumed bytes, if the buffer still has them.
-    #[inline]
-    pub fn consumed(&self, len: usize) -> Option<&[u8]> {
-        self.input.consumed(len)
-    }
-
     /// Begins to skip the rest of a request whose beginning is consumed.
     pub fn refuse(&mut self, rest: DiscardedRequest, reply: Reply) {
         debug_assert!(self.words.is_empty());
@@ -237,32 +226,6 @@ impl RequestReader {
         self.input.capacity() + self.words.capacity() * size_of::<Span>()
     }
 
-    /// The reserved capacity of the buffer that no byte has touched yet.
-    pub fn untouched_bytes(&self) -> usize {
-        self.input.untouched_bytes()
-    }
-
-    /// True if the buffer has grown for a long request.
-    #[inline]
-    pub fn is_large(&self) -> bool {
-        self.input.is_large()
-    }
-
-    /// Prepares the buffer for a request of `len` bytes.
-    pub fn reserve(&mut self, len: usize) {
-        self.input.reserve(len);
-    }
-
-    /// Frees a large buffer that has no unconsumed bytes.
-    pub fn release(&mut self) {
-        self.input.release();
-    }
-
-    /// Frees the bytes of a long request that is consumed.
-    pub fn release_consumed(&mut self) {
-        self.input.release_consumed();
-    }
-
     /// Frees the spare capacity that a long request has left.
     pub fn trim(&mut self) {
         self.input.trim();
@@ -283,12 +246,7 @@ impl RequestReader {
         self.words.shrink_to_fit();
     }
 
-    /// Drops the unconsumed bytes of a connection that closes. No request may be framed later.
-    pub fn clear(&mut self) {
-        self.input.clear();
-    }
-
-    /// Like [`RequestReader::clear`], and frees all memory.
+    /// Frees all memory of a connection that closes. No request may be framed later.
     pub fn free(&mut self) {
         self.input = InputBuffer::default();
         self.words = Vec::new();
@@ -312,7 +270,7 @@ mod tests {
             for byte in request.bytes() {
                 assert!(matches!(reader.frame(state), Ok(None)));
                 reader.space(state.profile.protocol)[0] = byte;
-                reader.filled(1);
+                reader.input.filled(1);
             }
             for _ in 0..2 {
                 assert_eq!(reader.frame(state).ok(), Some(Some(request.len())));

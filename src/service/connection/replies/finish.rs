@@ -26,14 +26,14 @@ impl Connection {
         if stamper.is_none() {
             self.router.note_forwarded_stamp(!self.reader.is_empty(), &self.state);
         }
-        let outcomes = result.map(|existed| self.runs.current().stamped_outcomes(&existed));
+        let outcomes = result.map(|existed| self.run().stamped_outcomes(&existed));
         self.finish_write(outcomes, stamper);
     }
 
     /// Ends a write that [has pending states](Run::has_pending_states) with the outcomes of its
     /// first commands. The others are not done, and become the rest of the run.
     pub(crate) fn finish_prefix(&mut self, outcomes: Vec<Outcome>, by: Option<NodeId>) {
-        let end = self.runs.current().answered() + outcomes.len();
+        let end = self.run().answered() + outcomes.len();
         let outcomes = outcomes.into_iter();
         let replies = Default::default();
         self.take_results(WriteResults { end, outcomes, replies, by });
@@ -85,10 +85,10 @@ impl Connection {
                 return self.take_results(WriteResults::default());
             }
         };
-        let mut end = self.runs.current().end();
-        if self.runs.current().is_forwarded() {
-            end = self.runs.current_mut().spare(&mut outcomes, &mut Vec::new());
-        } else if self.runs.current().has_piggybacked()
+        let mut end = self.run().end();
+        if self.run().is_forwarded() {
+            end = self.runs.current.spare(&mut outcomes, &mut Vec::new());
+        } else if self.run().has_piggybacked()
             && let Some(&Outcome::Failed(Failure::Unserved(why))) = outcomes.last()
             && (self.runs.launched_ahead() == 0 || why == Rejected::NoQuorum.into())
         {
@@ -114,7 +114,7 @@ impl Connection {
 
     /// Ends the wait of a run that has not executed, and answers its commands with this error.
     pub(crate) fn refuse_with(&mut self, reply: Reply) {
-        self.runs.current_mut().refuse(reply, 0);
+        self.runs.current.refuse(reply, 0);
         self.take_results(WriteResults::default());
     }
 }
@@ -133,8 +133,7 @@ fn refuse(runs: &mut RunQueue, unserved: Unserved, state: &ConnState) {
     let spares_from = match unserved {
         Unserved::Rejected(_) => 0,
         Unserved::Unknown(_) if runs.others().any(is_sent_write) => usize::MAX,
-        Unserved::Unknown(_) => runs.current().writes_end(),
+        Unserved::Unknown(_) => runs.current.writes_end(),
     };
-    runs.current_mut()
-        .refuse(awaited.map_or(Reply::Unserved(unserved), Reply::Loading), spares_from);
+    runs.current.refuse(awaited.map_or(Reply::Unserved(unserved), Reply::Loading), spares_from);
 }

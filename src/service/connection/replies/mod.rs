@@ -15,15 +15,14 @@ mod results;
 pub mod writer;
 
 use nodesync_base::types::{NodeId, Outcome, Rejected, Reserved, Unserved, Value};
-use nodesync_commands::table::{Args, Reply, ReplyShape};
-use nodesync_protocol::command::{CommandSpec, HandlerResponse};
+use nodesync_commands::table::{Reply, ReplyShape};
+use nodesync_protocol::command::HandlerResponse;
 use nodesync_protocol::framing::resp::unserved_text;
-use nodesync_protocol::{ColdReply, ConnState, NodeRequest, Output, Protocol, Push};
+use nodesync_protocol::{ConnState, NodeRequest, Protocol, Push};
 
 use self::audit::AuditedRequest;
 use self::writer::ReplyWriter;
 use crate::connection::statistics::large_calls::note_reply_part;
-use crate::connection::transaction::Transaction;
 use crate::connection::transaction::exec_reply::ExecReply;
 
 /// Writes the replies of a connection, in the order of its requests.
@@ -34,12 +33,12 @@ use crate::connection::transaction::exec_reply::ExecReply;
 /// Invariant: while a reply waits for the node's answer, no later reply is written. So there is at
 /// most one request to the node.
 pub struct Responder {
-    writer: ReplyWriter,
-    audited: AuditedRequest,
+    pub(super) writer: ReplyWriter,
+    pub(super) audited: AuditedRequest,
     /// The results of writes whose replies wait for space in the output, or for the node.
     unreplied: Option<WriteResults>,
     /// The request to the node whose answer the next reply needs, until the connection submits it.
-    node_request: Option<(NodeRequest, ReplyShape)>,
+    pub(super) node_request: Option<(NodeRequest, ReplyShape)>,
     /// The transaction that has made the latest request to the node, until the answer comes.
     waiting_exec: Option<Box<ExecReply>>,
     /// True if the output must be sent once no reply waits, before the next request is taken.
@@ -72,45 +71,21 @@ impl Responder {
         }
     }
 
-    #[inline]
-    pub(crate) fn writer(&self) -> &ReplyWriter {
-        &self.writer
-    }
-
-    /// The bytes for the client.
-    #[inline]
-    pub(crate) fn output(&mut self) -> &mut Output {
-        self.writer.output()
-    }
-
-    /// The number of output bytes since the last write, or since
-    /// [`Connection::buffer_unread`](super::Connection::buffer_unread).
-    #[inline]
-    pub fn new_output(&self) -> usize {
-        self.writer.new_len()
-    }
-
-    /// Exempts the present output from its limit. Returns its length.
-    pub(crate) fn keep_unread(&mut self) -> usize {
-        self.writer.keep_unread()
-    }
-
     /// True if replies wait for space in the output.
     #[inline]
     pub fn has_waiting_replies(&self) -> bool {
         self.writer.is_within_reply() || self.unreplied.is_some()
     }
 
-    /// True if the responder holds no output, no result and no request to the node.
-    pub(crate) fn is_idle(&self) -> bool {
-        let is_asking = self.node_request.is_some() || self.waiting_exec.is_some();
-        let has_output = self.writer.new_len() > 0 || self.writer.has_unread();
-        !is_asking && !has_output && !self.has_waiting_replies() && self.audited.is_empty()
+    /// True if the next reply needs a request to the node, or an EXEC waits for its answer.
+    fn is_asking(&self) -> bool {
+        self.node_request.is_some() || self.waiting_exec.is_some()
     }
 
-    /// Keeps the working memory of the latest reply until the reply is written.
-    pub fn hold(&mut self, reserved: Reserved) {
-        self.writer.hold(reserved);
+    /// True if the responder holds no output, no result and no request to the node.
+    pub(crate) fn is_idle(&self) -> bool {
+        let has_output = self.writer.new_len() > 0 || self.writer.has_unread();
+        !self.is_asking() && !has_output && !self.has_waiting_replies() && self.audited.is_empty()
     }
 
     /// Takes the working memory of the latest reply. The next command may need the same memory, so
@@ -129,13 +104,6 @@ impl Responder {
         self.writer.own_bytes() + size_of_val(outcomes)
     }
 
-    /// Increases whenever the replies begin to share values with the store. While the revision
-    /// stays the same, no shared value is added, so the node need not visit the values again.
-    #[inline]
-    pub fn held_revision(&self) -> u64 {
-        self.writer.held_revision()
-    }
-
     /// Visits each value that the replies share with the store. The store may have replaced it
     /// since.
     pub fn for_each_held(&self, mut visit: impl FnMut(&Value)) {
@@ -146,21 +114,8 @@ impl Responder {
     }
 }
 
-/// Single replies, and their requests to the node.
+/// Single replies and messages, and the requests to the node that replies need.
 impl Responder {
-    /// Keeps the audit events of a request until its reply. False if the request must first wait
-    /// for the replies to earlier requests.
-    pub(crate) fn audit(
-        &mut self,
-        spec: &CommandSpec,
-        args: Args<'_>,
-        owes_replies: bool,
-        transaction: &mut Transaction,
-        state: &ConnState,
-    ) -> bool {
-        self.audited.begin(state, transaction, spec, args, owes_replies)
-    }
-
     /// Writes the reply to the next call, and counts it.
     pub(crate) fn put(&mut self, shape: ReplyShape, mut reply: Reply, state: &mut ConnState) {
         let error = match reply {
@@ -219,22 +174,6 @@ impl Responder {
         !self.writer.is_full() && self.node_request.is_none()
     }
 
-    /// True if the next reply needs a request to the node that is not submitted yet.
-    #[inline]
-    pub(crate) fn has_node_request(&self) -> bool {
-        self.node_request.is_some()
-    }
-
-    /// Takes the unsubmitted request to the node, with the shape of its reply.
-    pub(crate) fn take_node_request(&mut self) -> Option<(NodeRequest, ReplyShape)> {
-        self.node_request.take()
-    }
-
-    /// True while the reply to an EXEC waits for an answer.
-    pub(crate) fn is_within_exec(&self) -> bool {
-        self.waiting_exec.is_some()
-    }
-
     /// Lets the reply to this EXEC take the next answer.
     pub(crate) fn await_answer(&mut self, reply: Box<ExecReply>) {
         debug_assert!(self.waiting_exec.is_none(), "another transaction waits for its answer");
@@ -246,7 +185,7 @@ impl Responder {
         let Some(mut reply) = self.waiting_exec.take() else {
             return self.put_audited(shape, answer, state);
         };
-        reply.answer(answer);
+        reply.replies.push(answer);
         let response = reply.resume(state);
         self.continue_exec(*reply, response, state);
     }
@@ -274,50 +213,12 @@ impl Responder {
         }
         self.respond(response, state);
     }
-}
-
-/// Messages, and the *windows* (parts) of long replies that another node or a reader thread
-/// encodes.
-impl Responder {
-    /// Writes bytes that are no reply, during a request to the node.
-    pub fn put_raw(&mut self, bytes: &[u8]) {
-        self.writer.output().extend_from_slice(bytes);
-    }
-
-    /// True unless a message would interrupt a reply, or take the space that replies wait for.
-    pub(crate) fn takes_pushes(&self) -> bool {
-        let are_replies_waiting = self.unreplied.is_some() && self.writer.is_full();
-        !self.writer.is_within_reply() && !are_replies_waiting
-    }
 
     /// Writes a message now.
     pub(crate) fn put_push(&mut self, push: &Push, state: &ConnState) {
         if !push.is_invalidation() || state.can_receive_invalidations() {
             self.writer.put_push(push.encoded(state.profile.protocol));
         }
-    }
-
-    /// Demands a flush after the waiting replies, if there are any.
-    pub(crate) fn flush_after_waiting_replies(&mut self) {
-        self.owes_flush |= self.has_waiting_replies();
-    }
-
-    /// Writes the next window of a remote reply. `None` ends the reply.
-    pub(crate) fn put_remote_window(&mut self, window: Option<&[u8]>, state: &mut ConnState) {
-        self.writer.put_remote_window(window);
-        self.note_part(window.map_or(0, <[u8]>::len), state);
-    }
-
-    /// Lends out the reply from disk whose next window is due.
-    pub(crate) fn take_cold(&mut self) -> Option<Box<ColdReply>> {
-        self.writer.take_cold()
-    }
-
-    /// Takes back the reply that [`Responder::take_cold`] has lent out, and writes its window.
-    pub(crate) fn return_cold(&mut self, mut reply: Box<ColdReply>, state: &mut ConnState) {
-        reply.take_errors().into_iter().for_each(|code| state.calls.count_error(code));
-        let added = self.writer.return_cold(reply);
-        self.note_part(added, state);
     }
 
     /// Counts a further part of the latest reply.
@@ -357,7 +258,7 @@ mod tests {
         let mut responder = Responder::new(1_000);
         let mut refuse = || {
             responder.put(ReplyShape::Plain, Reply::Unserved(Rejected::Busy.into()), state);
-            String::from_utf8(responder.output().take()).unwrap()
+            String::from_utf8(responder.writer.output.take()).unwrap()
         };
         let _negligible = memory.force(Consumer::Query, 256 << 10);
         assert_eq!(refuse(), format!("{BUSY}\r\n"));

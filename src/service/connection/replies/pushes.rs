@@ -18,6 +18,7 @@ use nodesync_commands::Command;
 use nodesync_commands::table::ReplyShape;
 use nodesync_protocol::{ConnState, Push, SubscriptionChange};
 
+use super::Responder;
 use crate::connection::Connection;
 use crate::connection::runs::RunQueue;
 use crate::connection::runs::deferred::{Action, Deferred};
@@ -86,7 +87,9 @@ impl Connection {
     /// Sends a message to the client. False if it has to wait: then try again once more replies are
     /// written.
     pub fn push(&mut self, push: &Push) -> bool {
-        if !self.responder.takes_pushes() {
+        let Responder { writer, unreplied, .. } = &self.responder;
+        // A message must not interrupt a reply, nor take the space that replies wait for.
+        if writer.is_within_reply() || unreplied.is_some() && writer.is_full() {
             return false;
         }
         // Later runs see the change, so the message need not wait for them. It thus leaves even a
@@ -110,16 +113,14 @@ impl Connection {
     #[cold]
     pub(crate) fn is_before_requests(&self) -> bool {
         // A transaction that has subscribed sends its confirmation before the first message.
-        let is_asking = self.responder.has_node_request() || self.responder.is_within_exec();
+        let is_asking = self.responder.is_asking();
         !is_asking && !self.state.closing && (self.input_len() > 0 || self.runs.owes_replies())
     }
 
     /// Like [`Connection::push`]. If the message waits for a long reply, further requests wait too.
     pub(crate) fn push_before_requests(&mut self, push: &Push) -> bool {
         let is_taken = self.push(push);
-        if !is_taken {
-            self.responder.flush_after_waiting_replies();
-        }
+        self.responder.owes_flush |= !is_taken && self.responder.has_waiting_replies();
         is_taken
     }
 
@@ -137,10 +138,10 @@ impl Connection {
     /// precede all its replies, and those from later entries stay deferred. With `reads_anew` the
     /// run has yet to track and read its keys.
     pub(crate) fn place_invalidations(&mut self, own: Range<Index>, reads_anew: bool) {
-        if self.responder.writer().is_within_reply() {
+        if self.responder.writer.is_within_reply() {
             return;
         }
-        let is_oldest_cached = !reads_anew && may_be_cached(self.runs.current(), &self.state);
+        let is_oldest_cached = !reads_anew && may_be_cached(&self.runs.current, &self.state);
         let mut is_later_cached = false;
         let mut writes = None;
         let mut placed = Vec::new();
@@ -153,7 +154,7 @@ impl Connection {
                 let Some(entry) = push.entry.take_if(|entry| *entry < own.end) else { return true };
                 let position = if own.contains(&entry) {
                     writes
-                        .get_or_insert_with(|| FirstWrites::of(self.runs.current()))
+                        .get_or_insert_with(|| FirstWrites::of(&self.runs.current))
                         .position_of(push)
                 } else {
                     None
@@ -163,15 +164,15 @@ impl Connection {
                     None => self.responder.put_push(push, &self.state),
                 }
                 // The original stays as the repetition after the replies that may be cached.
-                is_later_cached || is_oldest_cached && position != Some(self.runs.current().len())
+                is_later_cached || is_oldest_cached && position != Some(self.run().len())
             });
             self.runs.at_mut(at).deferred = deferred;
         }
         if !placed.is_empty() {
             // The sort is stable, so an invalidation precedes the PING that follows its write.
-            placed.extend(mem::take(&mut self.runs.current_mut().deferred));
+            placed.extend(mem::take(&mut self.runs.current.deferred));
             placed.sort_by_key(|(position, _)| *position);
-            self.runs.current_mut().deferred = placed.into();
+            self.runs.current.deferred = placed.into();
         }
     }
 

@@ -24,7 +24,7 @@ impl Connection {
     /// own. If such a message comes next, this call sends it and ends the reads.
     #[inline(always)]
     pub(crate) fn has_next_read(&mut self) -> bool {
-        let run = self.runs.current_mut();
+        let run = &mut self.runs.current;
         match run.unanswered_shapes().first() {
             Some(ReplyShape::Exec) => {
                 run.next_command();
@@ -39,12 +39,12 @@ impl Connection {
     /// reply must wait for space in the output, or for the node.
     #[inline(always)]
     pub(crate) fn reply_to_read(&mut self, cursor: ReadCursor, outcome: Outcome) -> bool {
-        let shape = self.runs.current_mut().pass_read(cursor);
+        let shape = self.runs.current.pass_read(cursor);
         self.note_watch_outcome(&outcome);
         let Connection { responder, runs, state, .. } = self;
         state.calls.look_up(shape, &outcome);
         responder.put(shape, state.server_info.limits.reply(shape, outcome), state);
-        let run = runs.current_mut();
+        let run = &mut runs.current;
         let must_wait = run.is_deferred_due() && !responder.answer_deferred(run, state);
         !must_wait && !responder.writer.is_full()
     }
@@ -54,8 +54,8 @@ impl Connection {
     pub(crate) fn end_reads(&mut self) {
         self.become_idle();
         // The replies that need no further outcome must not wait for the rest of the run.
-        let run = self.runs.current_mut();
-        if self.responder.has_node_request()
+        let run = &mut self.runs.current;
+        if self.responder.node_request.is_some()
             || !run.finish()
                 && (run.is_deferred_due() || run.has_refusal() || run.is_message_due(&self.state))
         {

@@ -37,16 +37,16 @@ impl Connection {
 
     /// Writes the known replies of the oldest run, until the output is full.
     pub(crate) fn write_replies(&mut self, mut results: WriteResults) {
-        let start = self.runs.current().answered();
-        let offset = self.runs.current().offset();
+        let start = self.run().answered();
+        let offset = self.run().offset();
         while self.responder.may_reply() {
-            let run = self.runs.current_mut();
+            let run = &mut self.runs.current;
             if run.is_deferred_due() {
                 self.responder.answer_deferred(run, &mut self.state);
             } else if run.answered() < results.end {
                 self.reply_to_write(&mut results);
             } else if !run.has_refusal() || !self.reply_with_refusal() {
-                let run = self.runs.current_mut();
+                let run = &mut self.runs.current;
                 if !run.is_message_due(&self.state) {
                     break;
                 }
@@ -54,10 +54,10 @@ impl Connection {
                 self.responder.send_carried(run, &mut self.state);
             }
         }
-        if self.responder.node_request.is_none() && self.runs.current_mut().finish() {
+        if self.responder.node_request.is_none() && self.runs.current.finish() {
             return;
         }
-        self.runs.current_mut().skip_answered(start, offset);
+        self.runs.current.skip_answered(start, offset);
         if !self.responder.may_reply() {
             self.responder.writer.note_shared_values();
             self.responder.unreplied = Some(results);
@@ -68,7 +68,7 @@ impl Connection {
     #[inline]
     fn reply_to_write(&mut self, results: &mut WriteResults) {
         let is_line = self.state.profile.protocol == Protocol::Line;
-        let Some((shape, key)) = self.runs.current_mut().next_write(is_line) else {
+        let Some((shape, key)) = self.runs.current.next_write(is_line) else {
             return results.end = 0;
         };
         let outcome = if shape == ReplyShape::Script { None } else { results.outcomes.next() };
@@ -76,7 +76,7 @@ impl Connection {
             // The most frequent reply needs no `Reply`. The line protocol needs the key for it.
             Some(Outcome::Done) if shape == ReplyShape::Stored && key.is_some() == is_line => {
                 self.state.calls.answer(None);
-                let out = self.responder.writer.output().own();
+                let out = self.responder.writer.output.own();
                 let len = out.len();
                 if self.state.wants_reply() {
                     match key.map(Database::split) {
@@ -87,15 +87,12 @@ impl Connection {
                 return self.state.calls.note_reply(out.len() - len);
             }
             Some(outcome) if shape == ReplyShape::Exec => {
-                let reply =
-                    self.runs.current_mut().transactions.pop_front().expect("each EXEC has one");
+                let reply = self.runs.current.transactions.pop_front().expect("each EXEC has one");
                 return self.responder.reply_to_exec(reply, outcome, &mut self.state);
             }
             // A run that was filled before the node knew of other groups may be split among them.
             // Its WATCH can then fail alone, but an error would promise that the EXEC does nothing.
-            Some(Outcome::Failed(_)) if self.runs.current().has_answered_absorbed_watch() => {
-                Reply::OK
-            }
+            Some(Outcome::Failed(_)) if self.run().has_answered_absorbed_watch() => Reply::OK,
             Some(outcome) => {
                 self.note_watch_outcome(&outcome);
                 self.state.calls.look_up(shape, &outcome);
@@ -112,16 +109,15 @@ impl Connection {
     /// Writes the error for the next command. False if that command is not refused.
     #[cold]
     fn reply_with_refusal(&mut self) -> bool {
-        let Some((shape, mut reply)) = self.runs.current_mut().next_refused() else { return false };
+        let Some((shape, mut reply)) = self.runs.current.next_refused() else { return false };
         self.note_failed_command();
         if shape == ReplyShape::Exec {
             let may_be_done = matches!(reply, Reply::Unserved(Unserved::Unknown(_)));
-            if self.runs.current().transactions[0].is_local && !may_be_done {
-                self.responder.send_carried(self.runs.current_mut(), &mut self.state);
+            if self.run().transactions[0].is_local && !may_be_done {
+                self.responder.send_carried(&mut self.runs.current, &mut self.state);
                 return true;
             }
-            let refused =
-                self.runs.current_mut().transactions.pop_front().expect("each EXEC has one");
+            let refused = self.runs.current.transactions.pop_front().expect("each EXEC has one");
             refused.settle_database(false, &mut self.state);
             if let Reply::Unserved(why) = reply
                 && why.is_oom()
@@ -146,11 +142,11 @@ impl Connection {
     /// Takes the outcome of the WATCH that is being answered.
     #[cold]
     fn take_states(&mut self, states: &[KeyState]) {
-        let Some((Watch { keys, id }, epoch)) = self.runs.current().answered_watch() else {
+        let Some((Watch { keys, id }, epoch)) = self.runs.current.answered_watch() else {
             return;
         };
-        if epoch == self.transaction.epoch() {
-            return self.transaction.watch(&keys, states);
+        if epoch == self.transaction.watched.epoch {
+            return self.transaction.watched.add(&keys, states);
         }
         // The watched keys were forgotten meanwhile. If an EXEC has done so, it is the next EXEC in
         // flight, and needs these states in case it is sent again.
@@ -168,7 +164,7 @@ impl Connection {
     /// as changed: the client may have sent EXEC before reading the error.
     #[cold]
     fn note_failed_command(&mut self) {
-        let count = self.runs.current().answered_watch().map(|(watch, _)| watch.keys.len());
+        let count = self.run().answered_watch().map(|(watch, _)| watch.keys.len());
         if let Some(count) = count {
             self.take_states(&vec![CHANGED; count]);
         }
@@ -188,7 +184,7 @@ impl Responder {
     pub(super) fn answer_deferred(&mut self, run: &mut Run, state: &mut ConnState) -> bool {
         while self.may_reply()
             && run.is_deferred_due()
-            && let Some(Deferred { action, is_refused }) = run.next_deferred()
+            && let Some((_, Deferred { action, is_refused })) = run.deferred.pop_front()
         {
             match action {
                 Action::Reply(reply) if is_refused => {

@@ -12,7 +12,8 @@ use nodesync_protocol::{ColdReply, Output, Protocol};
 /// Invariant: nothing comes between the parts of a reply. So after each part but the last, the
 /// output [is full](ReplyWriter::is_full), even while another thread or node makes the next part.
 pub(crate) struct ReplyWriter {
-    output: Output,
+    /// The bytes for the client.
+    pub output: Output,
     /// The unwritten rest of the latest reply.
     rest: PartialReply,
     /// The number of bytes in the output that do not count against its limit.
@@ -36,13 +37,8 @@ impl ReplyWriter {
         }
     }
 
-    /// The bytes for the client.
-    #[inline]
-    pub fn output(&mut self) -> &mut Output {
-        &mut self.output
-    }
-
-    /// The number of bytes that count against the limit.
+    /// The number of bytes that count against the limit: all that [`ReplyWriter::keep_unread`] has
+    /// not exempted.
     #[inline]
     pub fn new_len(&self) -> usize {
         self.output.len().saturating_sub(self.unread)
@@ -170,7 +166,8 @@ impl ReplyWriter {
         self.held_revision += 1;
     }
 
-    /// Increases whenever waiting replies may share further values with the store.
+    /// Increases whenever waiting replies may share further values with the store. While the
+    /// revision stays the same, the node need not visit the values again.
     #[inline]
     pub fn held_revision(&self) -> u64 {
         self.held_revision
@@ -201,7 +198,7 @@ mod tests {
         assert!(writer.is_within_reply());
         while writer.is_within_reply() {
             assert!(writer.is_full());
-            writer.output().take();
+            writer.output.take();
             len += writer.continue_reply();
         }
         assert_eq!(len, "*10000\r\n".len() + 10_000 * ":7\r\n".len());
@@ -215,7 +212,7 @@ mod tests {
             assert!(writer.is_full());
             assert_eq!(writer.keep_unread(), 5);
             assert!(!writer.is_full());
-            writer.output().take();
+            writer.output.take();
             writer.note_sent();
         }
     }

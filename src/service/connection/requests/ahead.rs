@@ -75,7 +75,7 @@ impl Connection {
             && oldest.needs_majority()
             && !oldest.is_barrier();
         // A client that does not read its replies must become idle, so that it can be closed.
-        let writer = self.responder.writer();
+        let writer = &self.responder.writer;
         let is_reading = !writer.has_unread() && !writer.is_full();
         // A long request or transaction does not overlap with others.
         let is_long = self.long.has_permit() || self.transaction.queued_len() >= UNREAD_BYTES_MAX;
@@ -93,12 +93,12 @@ impl Connection {
 /// Launches the newest run. False if that run must wait until it is the oldest.
 fn launch_newest(runs: &mut RunQueue, has_input: bool, now: Now, state: &ConnState) -> bool {
     // A run with nothing but PUBLISH stays out of the log, unless a request waits after the run.
-    let holds_up = runs.current().has_only_messages() && has_input;
+    let holds_up = runs.current.has_only_messages() && has_input;
     // A scan cannot go through the log before a write, and must not see that write.
-    let may_launch = (runs.current().needs_majority() || holds_up)
-        && (runs.current().only_reads() && !holds_up || !runs.others().any(Run::is_unlogged));
+    let may_launch = (runs.current.needs_majority() || holds_up)
+        && (runs.current.only_reads() && !holds_up || !runs.others().any(Run::is_unlogged));
     if may_launch {
-        runs.current_mut().launch_early(holds_up, now, state.node.clock);
+        runs.current.launch_early(holds_up, now, state.node.clock);
     }
     may_launch
 }

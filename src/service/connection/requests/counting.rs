@@ -45,7 +45,7 @@ impl Connection {
     #[inline]
     pub(crate) fn save_requests(&mut self) {
         if let bytes @ 1..=COPIED_BYTES_MAX = self.state.calls.take_bytes() {
-            let requests = self.reader.consumed(bytes).unwrap_or_default();
+            let requests = self.reader.input.consumed(bytes).unwrap_or_default();
             self.state.calls.run.requests.extend_from_slice(requests);
         }
     }
@@ -54,11 +54,11 @@ impl Connection {
     #[inline]
     pub(crate) fn settle(&mut self) {
         let is_waiting = !self.is_idle() || self.state.pause.is_some();
-        if is_waiting || !self.runs.current().is_empty() || self.responder.has_node_request() {
+        if is_waiting || !self.run().is_empty() || self.responder.node_request.is_some() {
             return;
         }
         // SLOWLOG can match an execution with its client only after the execution has ended.
-        if self.responder.writer().awaits_long_read() {
+        if self.responder.writer.awaits_long_read() {
             return;
         }
         let Some((took, bytes)) = self.state.calls.settle() else { return };
@@ -67,14 +67,7 @@ impl Connection {
         let has_copies = !calls.run.requests.is_empty() || !calls.run.shown.is_empty();
         let has_queued = calls.run.ends_in_multi || calls.queued.is_some();
         if slow.is_some() || calls.counts_keys || has_copies || has_queued {
-            note_requests(
-                &mut self.state,
-                &self.reader,
-                self.responder.writer(),
-                took,
-                bytes,
-                slow,
-            );
+            note_requests(&mut self.state, &self.reader, &self.responder.writer, took, bytes, slow);
         }
     }
 
@@ -118,7 +111,7 @@ fn note_requests(
 ) {
     let protocol = state.profile.protocol;
     // The bytes of a request of several megabytes may be gone already.
-    let mut requests = reader.consumed(bytes).unwrap_or_default();
+    let mut requests = reader.input.consumed(bytes).unwrap_or_default();
     let mut saved = std::mem::take(&mut state.calls.run.requests);
     if !saved.is_empty() {
         saved.extend_from_slice(requests);

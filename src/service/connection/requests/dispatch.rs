@@ -70,7 +70,7 @@ fn note_keys(
     command: &Command<'_>,
 ) {
     if matches!(command, Command::Watch(_)) {
-        run.note_watch(command, transaction.epoch(), state);
+        run.note_watch(command, transaction.watched.epoch, state);
     }
     if state.caching.tracking.is_some() {
         state.caching.note(command);
@@ -126,8 +126,9 @@ impl Connection {
         };
         if spec.is_keyless_or_noscript {
             let owes = self.runs.owes_replies();
-            let Connection { state, responder, transaction, index_checks, .. } = self;
-            if state.audited.is_some() && !responder.audit(spec, args, owes, transaction, state) {
+            let Connection { state, transaction, index_checks, .. } = self;
+            let audited = &mut self.responder.audited;
+            if state.audited.is_some() && !audited.begin(state, transaction, spec, args, owes) {
                 return RequestStatus::NotYet;
             }
             let due = spec.is_noscript.then(|| index_checks.due(spec, args, len, state));
@@ -171,20 +172,21 @@ impl Connection {
                         .map(|timeout| HandlerResponse::Submit(request(timeout), parsed.shape));
                     return self.reply_now(len, Some(spec), response);
                 }
-                if self.runs.current().would_log_many_reads(&parsed.command)
+                if self.run().would_log_many_reads(&parsed.command)
                     && self.runs.expects_long_replies()
                 {
                     return RequestStatus::NotYet;
                 }
                 let RouteChoice { route, own_route } =
                     self.router.choose(&mut parsed.command, mode, len, &self.runs, &self.state);
-                let run = self.runs.current_mut();
+                let run = &mut self.runs.current;
                 // Another route or a full run: this command begins the next run.
                 if !run.push(&parsed, route, len, &self.state) {
                     return RequestStatus::NotYet;
                 }
                 if let Some(own_route) = own_route {
-                    run.note_piggybacked_command(&parsed.command, own_route, &self.state);
+                    run.note_piggybacked(own_route, &self.state);
+                    run.piggybacked.sizes += usize::from(parsed.command.is_eventual_size());
                 }
                 note_keys(run, &mut self.state, &self.transaction, &parsed.command);
                 self.joined(len, spec)
@@ -329,7 +331,7 @@ impl Connection {
         } else if !spec.is_some_and(needs_store) || self.transaction.is_open() {
             self.state.calls.leave_untimed();
         }
-        self.runs.current_mut().defer(Deferred { action, is_refused });
+        self.runs.current.defer(Deferred { action, is_refused });
         RequestStatus::Done
     }
 }

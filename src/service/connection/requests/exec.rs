@@ -25,11 +25,11 @@ impl Connection {
     pub(super) fn exec(&mut self, len: usize, spec: &'static CommandSpec) -> RequestStatus {
         // With several Raft groups, a WATCH and its EXEC may be sent separately.
         let stays_together = !self.transaction.commands().is_empty() && !self.state.node.has_groups;
-        let pending = self.runs.pending_states(self.transaction.epoch(), stays_together);
+        let pending = self.runs.pending_states(self.transaction.watched.epoch, stays_together);
         let Some(pending) = pending else { return RequestStatus::NotYet };
         let needs_store = !self.transaction.commands().is_empty()
             || self.transaction.has_script()
-            || self.transaction.watches()
+            || !self.transaction.watched.is_empty()
             || !pending.is_empty();
         let messages =
             carried_messages(&mut self.transaction, needs_store, &self.runs, &mut self.state);
@@ -58,33 +58,27 @@ impl Connection {
         }
         let carried = messages.len();
         // The command copies each watched key, and EXEC itself is too short to have a reservation.
-        let watched_bytes = self.transaction.watched_bytes();
+        let watched_bytes = self.transaction.watched.bytes();
         let _scratch =
             (watched_bytes > KEEP_BYTES).then(|| self.state.count_scratch(2 * watched_bytes));
         let Connection { transaction, runs, state, .. } = self;
-        if !push_transaction(
-            transaction,
-            &pending,
-            messages,
-            needs_store,
-            runs.current_mut(),
-            state,
-        ) {
+        if !push_transaction(transaction, &pending, messages, needs_store, &mut runs.current, state)
+        {
             return RequestStatus::NotYet;
         }
         if stays_together {
-            self.runs.current_mut().absorb_watches();
+            self.runs.current.absorb_watches();
         }
         self.state.has_carried_message |= carried > 0;
-        self.runs.current_mut().take_keys(&mut self.state);
+        self.runs.current.take_keys(&mut self.state);
         let mut reply = self.transaction.close(&mut self.state);
         reply.carried = carried;
         reply.is_local = !needs_store;
         if !pending.is_empty() {
-            let position = self.runs.current().len() - 1;
+            let position = self.run().len() - 1;
             reply.pending = Some(Box::new(LateStates { position, answers: Vec::new() }));
         }
-        self.runs.current_mut().note_exec(reply);
+        self.runs.current.note_exec(reply);
         self.joined(len, spec)
     }
 
@@ -145,7 +139,8 @@ fn push_transaction(
         return false;
     }
     let steps = transaction.take_steps(messages);
-    let mut watched = transaction.watched();
+    let mut watched: Vec<_> =
+        transaction.watched.iter().map(|(key, state)| (key.into(), state)).collect();
     watched.extend_from_slice(pending);
     run.push_transaction(steps, watched, route, len, state);
     // As in Redis, MONITOR shows EXEC after the commands of its scripts.

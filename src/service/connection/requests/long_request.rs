@@ -111,7 +111,7 @@ impl LongRequest {
     /// True if the input or the open transaction may be long.
     #[inline]
     pub fn is_possible(&self, reader: &RequestReader) -> bool {
-        self.is_possible || reader.is_large()
+        self.is_possible || reader.input.is_large()
     }
 
     /// Notes that a command is queued in a transaction, which may grow long while the input stays
@@ -152,7 +152,7 @@ impl LongRequest {
     fn launch(&mut self, reader: &mut RequestReader) {
         if let Some(permit) = &mut self.permit {
             permit.launch();
-            reader.release_consumed();
+            reader.input.release_consumed();
         }
     }
 
@@ -177,7 +177,7 @@ impl LongRequest {
         if calls_restore(reader.request()) {
             permit.release_memory();
         }
-        reader.reserve(needed.max(estimate));
+        reader.input.reserve(needed.max(estimate));
         self.admitted_len = size.known_len;
         self.arrived_len = size.arrived_len;
         true
@@ -318,8 +318,8 @@ impl Connection {
         if self.long.decoding.is_some() {
             return MemoryAdmission::Delayed;
         }
-        self.reader.release();
-        if !self.runs.current().is_empty() {
+        self.reader.input.release();
+        if !self.run().is_empty() {
             self.long.launch(&mut self.reader);
             return MemoryAdmission::Granted;
         }

@@ -55,7 +55,7 @@ pub(super) fn carries_messages(
     runs: &RunQueue,
     state: &ConnState,
 ) -> bool {
-    let has_scripts = runs.has_had_jobs() || runs.iter().any(Run::has_scripts);
+    let has_scripts = runs.jobs > 0 || runs.iter().any(Run::has_scripts);
     let may_be_overtaken =
         has_scripts && state.mixes_scripts() || state.server_info.config.notifies_keyspace();
     // A message by itself needs no majority.
@@ -111,15 +111,11 @@ impl Connection {
         let exec = Exec { watched: Vec::new(), commands: &commands };
         let route = Route::through_log(&self.state);
         if self.runs.owes_message()
-            || !self.runs.current_mut().push_exec(exec, true, route, len, &self.state)
+            || !self.runs.current.push_exec(exec, true, route, len, &self.state)
         {
             return RequestStatus::NotYet;
         }
-        self.runs.current_mut().note_exec(ExecReply::of_publish(
-            items,
-            len,
-            self.state.profile.database,
-        ));
+        self.runs.current.note_exec(ExecReply::of_publish(items, len, self.state.profile.database));
         self.state.has_carried_message = true;
         self.joined(len, spec);
         self.state.calls.leave_untimed();

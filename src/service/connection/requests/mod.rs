@@ -61,8 +61,8 @@ impl Connection {
         if self.resume_replies() {
             return Some(Next::Flush);
         }
-        if self.responder.has_node_request()
-            && let Some((request, shape)) = self.responder.take_node_request()
+        if self.responder.node_request.is_some()
+            && let Some((request, shape)) = self.responder.node_request.take()
         {
             self.answer_use = AnswerUse::Reply(shape);
             return self.begin_wait(Wait::NodeRequest(Box::new(request)));
@@ -86,11 +86,11 @@ impl Connection {
             }
             // After QUIT or a protocol error: answer the earlier requests, and drop the later ones.
             if self.run().is_empty() && self.state.closing {
-                self.reader.clear();
+                self.reader.input.clear();
                 return Some(Next::Close);
             }
             // Back pressure: make no more output before the client has read some of it.
-            if self.responder.writer().is_full() {
+            if self.responder.writer.is_full() {
                 return Some(Next::Flush);
             }
             // The run was launched early, or only a part of it has been answered.
@@ -138,7 +138,7 @@ impl Connection {
             return Some(if self.reader.has_ended() { Next::Close } else { Next::Read });
         }
         if !self.run().phase.is_early() {
-            self.runs.current_mut().launch(self.state.node.clock);
+            self.runs.current.launch(self.state.node.clock);
         }
         self.begin_wait(Wait::Launched)
     }
@@ -148,7 +148,7 @@ impl Connection {
     fn advance(&mut self) {
         self.save_requests();
         self.runs.advance(&mut self.state.calls);
-        let run = self.runs.current_mut();
+        let run = &mut self.runs.current;
         if run.phase.is_open() && run.messages > 0 && !run.needs_majority() {
             run.bypass_log();
         }
@@ -160,8 +160,8 @@ impl Connection {
         if self.reader.is_skipping() {
             return self.drop_refused();
         }
-        let is_mixed = self.runs.current().is_mixed() || self.runs.has_others();
-        if is_mixed && (self.runs.current().is_closed() || self.runs.expects_long_replies()) {
+        let is_mixed = self.run().is_mixed() || self.runs.has_others();
+        if is_mixed && (self.run().is_closed() || self.runs.expects_long_replies()) {
             return RequestStatus::NotYet;
         }
         let len = match self.reader.frame(&mut self.state) {

@@ -21,8 +21,9 @@ pub(super) fn moved(
     state: &ConnState,
 ) -> Option<HandlerResponse> {
     // A transaction and its watches belong to this connection.
-    let is_bound =
-        transaction.is_open() || transaction.watches() || runs.has_watch(transaction.epoch());
+    let is_bound = transaction.is_open()
+        || !transaction.watched.is_empty()
+        || runs.has_watch(transaction.watched.epoch);
     if is_bound || !state.profile.is_slot_aware() {
         return None;
     }

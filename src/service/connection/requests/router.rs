@@ -59,7 +59,7 @@ impl Router {
             route => route,
         };
         let piggybacks = matches!(own, Route::ReadLocal | Route::Stamp)
-            && (runs.current().writes_end() > 0 || runs.has_others())
+            && (runs.current.writes_end() > 0 || runs.has_others())
             && mode.is_none()
             && !stays_out_of_log(command, len, state)
             && may_piggyback(len, runs, state)
@@ -90,7 +90,7 @@ impl Router {
         state: &ConnState,
     ) -> bool {
         let Some(foreign_slots) = &state.node.foreign_slots else { return false };
-        let run = runs.current();
+        let run = &runs.current;
         let blind = if run.route() == Route::Stamp { run.len() as u64 } else { 0 };
         let gap = |end: u64| state.profile.commands.saturating_sub(end + blind);
         let alternates = matches!(self.forwarded_stamp_end.map(gap), Some(1..=ALTERNATION_GAP_MAX));
@@ -171,7 +171,7 @@ mod tests {
             let choice = Router::default().choose(&mut parsed.command, call.mode, 9, &runs, &state);
             assert_eq!((choice.route, choice.own_route), (route, own_route), "{line}");
             if route == Route::Update {
-                assert!(runs.current_mut().push(&parsed, route, 9, &state));
+                assert!(runs.current.push(&parsed, route, 9, &state));
             }
         }
     }

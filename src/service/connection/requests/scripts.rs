@@ -40,12 +40,12 @@ impl Connection {
             }
             _ => (Route::ReadLocal, None),
         };
-        let must_wait = self.runs.current().has_commands() && self.runs.expects_long_replies();
-        if must_wait || !self.runs.current_mut().push_step(step, route, len, &self.state) {
+        let must_wait = self.run().has_commands() && self.runs.expects_long_replies();
+        if must_wait || !self.runs.current.push_step(step, route, len, &self.state) {
             return RequestStatus::NotYet;
         }
         if let Some(call) = piggybacked {
-            self.runs.current_mut().note_piggybacked_call(call, len, &self.state);
+            self.runs.current.note_piggybacked_call(call, len, &self.state);
         }
         let taken = self.joined(len, spec);
         self.state.calls.run.script_at = self.state.calls.run.shown.len();
@@ -54,7 +54,7 @@ impl Connection {
 
     /// The oldest run, which has scripts, as a job.
     pub(crate) fn take_job(&mut self) -> Job {
-        self.runs.current_mut().fill_in_states();
+        self.runs.current.fill_in_states();
         self.job_of(0).expect("the run has scripts")
     }
 
@@ -75,21 +75,19 @@ impl Connection {
                     calls.shown.extend(shown);
                     calls.shown.extend(later);
                 }
-                if self.runs.current().scripts.watched.is_some() {
-                    if let Some(error) =
-                        self.runs.current_mut().transactions[0].take_replies(replies)
-                    {
+                if self.run().scripts.watched.is_some() {
+                    if let Some(error) = self.runs.current.transactions[0].take_replies(replies) {
                         return self.refuse_with(error);
                     }
                     (vec![Outcome::All(Vec::new())], Vec::new())
                 } else {
-                    self.runs.current_mut().put_steps_back(rest);
+                    self.runs.current.put_steps_back(rest);
                     (outcomes, replies)
                 }
             }
             JobEnd::Returned(job) => {
                 self.become_idle();
-                return self.runs.current_mut().put_steps_back(job.steps);
+                return self.runs.current.put_steps_back(job.steps);
             }
             JobEnd::Discarded => (vec![Outcome::Nil], Vec::new()),
             JobEnd::Failed(failure) => return self.refuse_with(Reply::of_failure(failure)),
@@ -97,7 +95,7 @@ impl Connection {
             JobEnd::Overdue => return self.refuse_with(Reply::error(OVERDUE)),
             JobEnd::Unserved(unserved) => return self.finish_write(Err(unserved), None),
         };
-        let end = self.runs.current_mut().spare(&mut outcomes, &mut replies);
+        let end = self.runs.current.spare(&mut outcomes, &mut replies);
         let outcomes = outcomes.into_iter();
         let replies = replies.into_iter();
         self.take_results(WriteResults { end, outcomes, replies, by: leader });

@@ -60,8 +60,8 @@ impl Connection {
             if let NodeRequest::Track(Some(wanted)) | NodeRequest::TrackAhead(wanted) = request {
                 self.state.set_tracking(Some(wanted));
             }
-        } else if let Some(deferred) =
-            self.runs.iter_mut().last().and_then(|run| run.last_deferred())
+        } else if let Some((_, deferred)) =
+            self.runs.iter_mut().last().and_then(|run| run.deferred.back_mut())
         {
             deferred.action = Action::Reply(answer);
         }

@@ -37,40 +37,21 @@ const KEPT_RUNS: usize = 4;
 pub(crate) struct RunQueue {
     /// The current run lies outside of `others`, so a connection without a pipeline allocates no
     /// queue.
-    current: Run,
+    pub current: Run,
     /// The other runs, oldest first.
     others: VecDeque<Run>,
     /// The expected length of the replies to the runs before the current one.
     earlier_reply_bytes: u64,
-    value_size: Option<ValueSize>,
+    /// The lookup for [`RunQueue::expects_long_replies`].
+    pub value_size: Option<ValueSize>,
     /// The number of script jobs so far. It numbers the next job.
-    jobs: u64,
+    pub jobs: u64,
     /// The number of runs without a script that have become jobs since the latest script.
     pub plain_jobs: usize,
     chain: Chain,
 }
 
 impl RunQueue {
-    /// An empty queue with the [lasting state](RunQueue::lasting_state) of a parked connection.
-    pub fn resumed(value_size: Option<ValueSize>, jobs: u64) -> RunQueue {
-        RunQueue { value_size, jobs, ..RunQueue::default() }
-    }
-
-    /// The state that outlasts all runs: the lookup of value sizes, and the number of jobs.
-    pub fn lasting_state(&self) -> (Option<ValueSize>, u64) {
-        (self.value_size.clone(), self.jobs)
-    }
-
-    #[inline]
-    pub fn current(&self) -> &Run {
-        &self.current
-    }
-
-    #[inline]
-    pub fn current_mut(&mut self) -> &mut Run {
-        &mut self.current
-    }
-
     /// The run at this position. The current run is at 0.
     pub fn at(&self, at: usize) -> &Run {
         if at == 0 { &self.current } else { &self.others[at - 1] }
@@ -198,11 +179,6 @@ impl RunQueue {
         Some(pending)
     }
 
-    /// True once a run has become a script job.
-    pub fn has_had_jobs(&self) -> bool {
-        self.jobs > 0
-    }
-
     /// Turns the run at this position into a script job, whose request holds `request_bytes` of
     /// working memory. `None` if the run has neither scripts nor commands left.
     pub fn job_of(&mut self, at: usize, request_bytes: usize, state: &ConnState) -> Option<Job> {
@@ -223,11 +199,6 @@ impl RunQueue {
             publish_barrier: if follows_message { Some(0) } else { own_message },
             ..job
         })
-    }
-
-    /// Sets the lookup of value sizes for [`RunQueue::expects_long_replies`].
-    pub fn set_sizes(&mut self, value_size: ValueSize) {
-        self.value_size = Some(value_size);
     }
 
     /// True if the replies in flight may be so long that the next request must wait for them.
@@ -262,15 +233,15 @@ mod tests {
     fn requests_join_the_newest_run_until_it_is_launched() {
         let mut runs = RunQueue::default();
         let calls = &mut CallCounter::default();
-        runs.current_mut().phase = Phase::Launched;
+        runs.current.phase = Phase::Launched;
         runs.enter_newest(calls);
         runs.return_to_oldest(calls);
         assert!(!runs.has_others(), "an empty run is dropped");
 
         for phase in [Phase::Open, Phase::Unsent, Phase::Open] {
             runs.enter_newest(calls);
-            runs.current_mut().defer(Deferred::push(&Push::invalidation(None)));
-            runs.current_mut().phase = phase;
+            runs.current.defer(Deferred::push(&Push::invalidation(None)));
+            runs.current.phase = phase;
             runs.return_to_oldest(calls);
         }
         assert_eq!(runs.launched_ahead(), 1);

@@ -378,17 +378,6 @@ impl Run {
         self.add_bytes(size_of::<(usize, Route)>());
     }
 
-    /// Notes that the latest command is this store command, and is piggybacked.
-    pub(crate) fn note_piggybacked_command(
-        &mut self,
-        command: &Command<'_>,
-        own: Route,
-        state: &ConnState,
-    ) {
-        self.note_piggybacked(own, state);
-        self.piggybacked.sizes += usize::from(command.is_eventual_size());
-    }
-
     /// Notes that the latest command is this WATCH, for the watched keys of this `epoch`.
     pub(crate) fn note_watch(&mut self, command: &Command<'_>, epoch: u64, state: &ConnState) {
         if state.node.has_groups && !self.is_unlogged() {
@@ -470,14 +459,6 @@ impl Run {
     /// True if a deferred request is the next to be answered.
     pub(crate) fn is_deferred_due(&self) -> bool {
         self.deferred.front().is_some_and(|(position, _)| *position <= self.answered)
-    }
-
-    pub(crate) fn last_deferred(&mut self) -> Option<&mut Deferred> {
-        self.deferred.back_mut().map(|(_, deferred)| deferred)
-    }
-
-    pub(crate) fn next_deferred(&mut self) -> Option<Deferred> {
-        self.deferred.pop_front().map(|(_, deferred)| deferred)
     }
 
     /// The number of unanswered commands before the first PUBLISH that has not been sent.

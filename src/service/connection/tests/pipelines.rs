@@ -270,7 +270,7 @@ impl Model {
         let keep = self.connection.repeats_keys();
         match (kind, self.refusal) {
             (RunKind::Stamp, _) => {
-                let writes = self.connection.runs.current_mut().take_writes(keep);
+                let writes = self.connection.runs.current.take_writes(keep);
                 self.writes += writes.len();
                 let existed = writes.iter().map(|write| self.store.stamp(write)).collect();
                 self.connection.finish_stamp(Ok(existed), LEADER);
@@ -290,7 +290,7 @@ impl Model {
                 self.connection.finish_write(Err(why), None)
             }
             (RunKind::Write, None) => {
-                let commands = self.connection.runs.current_mut().take_batch(keep);
+                let commands = self.connection.runs.current.take_batch(keep);
                 let outcomes = self.write(&commands);
                 self.finish_write(outcomes);
             }

@@ -37,7 +37,7 @@ fn a_node_request_holds_up_the_later_replies() {
     connection.state.former_trackings = 1;
     let reply = |number| Action::Reply(Reply::Integer(number));
     for action in [reply(1), Action::EndFormerTracking, reply(3)] {
-        connection.runs.current_mut().defer(Deferred { action, is_refused: false });
+        connection.runs.current.defer(Deferred { action, is_refused: false });
     }
     connection.write_replies(WriteResults::default());
     assert_eq!(connection.output().take(), b":1\r\n");
@@ -88,7 +88,7 @@ fn replies(input: &str, read_len: usize) -> String {
                 connection.filled(len);
             }
             Stop::Run(RunKind::Write) => {
-                let commands = connection.runs.current_mut().take_batch(false);
+                let commands = connection.runs.current.take_batch(false);
                 let Some(Ok(Command::Exec(exec))) = Command::decode_all(&commands).next() else {
                     panic!("a refused request was launched");
                 };

@@ -75,7 +75,8 @@ pub(crate) struct ExecReply {
     /// barrier.
     database: Option<Database>,
     outcomes: std::vec::IntoIter<Outcome>,
-    replies: Vec<Reply>,
+    /// The elements of the reply so far. The answer to a request that has paused it comes next.
+    pub replies: Vec<Reply>,
     /// The epoch of the watched keys. It differs for each transaction of a connection.
     pub epoch: u64,
     /// Set while the EXEC command names a WATCH in flight instead of the states of its keys.
@@ -206,11 +207,6 @@ impl ExecReply {
     /// The commands without a reply.
     pub fn items(&self) -> &[QueuedItem] {
         self.items.as_slice()
-    }
-
-    /// Adds the node's answer to the request that has paused the reply.
-    pub fn answer(&mut self, reply: Reply) {
-        self.replies.push(reply);
     }
 
     /// Continues the reply to EXEC. Returns the reply, or the next request to the node.

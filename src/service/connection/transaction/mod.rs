@@ -11,7 +11,8 @@
 //!
 //! # The path of a transaction
 //!
-//! 1. WATCH is a strong read of versions (`src/store/read/records.rs:states`), which `watch` keeps.
+//! 1. WATCH is a strong read of versions (`src/store/read/records.rs:states`), which [`Watched`]
+//!    keeps.
 //! 2. After MULTI, `push_store` encodes and queues each command.
 //! 3. `src/service/connection/requests/exec.rs:exec` joins them into one command, which travels
 //!    like a SET.
@@ -27,7 +28,7 @@ pub mod watched;
 use std::sync::Arc;
 
 use nodesync_base::codec::Reader;
-use nodesync_base::types::{Database, Key, KeyAccess, KeyState, User, WatchId};
+use nodesync_base::types::{Database, KeyAccess, User, WatchId};
 use nodesync_commands::table::{Args, ParsedCommand, Reply, ReplyShape, not_in_transactions_yet};
 use nodesync_commands::{Command, Exec, Watch};
 use nodesync_protocol::admission::databases::{RequestContext, qualify_keys};
@@ -53,7 +54,7 @@ const NAMED_KEYS_MAX: usize = 64;
 /// epoch.
 #[derive(Debug, Default)]
 pub(crate) struct Transaction {
-    watched: Watched,
+    pub watched: Watched,
     /// The commands since MULTI.
     queue: Option<CommandQueue>,
 }
@@ -149,19 +150,9 @@ impl Transaction {
         self.queue.as_ref().is_some_and(|queue| queue.items.iter().any(is_script))
     }
 
-    /// The [`Watched::epoch`] of the watched keys.
-    pub fn epoch(&self) -> u64 {
-        self.watched.epoch
-    }
-
     /// The reads of the open transaction that run after its writes. `None` if EXEC fails anyway.
     pub fn late_reads(&mut self) -> Option<&mut LateReads> {
         self.queue.as_mut().filter(|queue| !queue.is_spoiled).map(|queue| &mut queue.late_reads)
-    }
-
-    /// True if any key is watched.
-    pub fn watches(&self) -> bool {
-        !self.watched.is_empty()
     }
 
     /// Executes MULTI, DISCARD or UNWATCH, or refuses a WATCH after MULTI. Both `Ok` and `Err` hold
@@ -232,13 +223,6 @@ impl Transaction {
         Ok(ParsedCommand { command, shape: ReplyShape::Plain })
     }
 
-    /// Stores the result of WATCH.
-    pub fn watch(&mut self, keys: &[&[u8]], states: &[KeyState]) {
-        for (key, state) in keys.iter().zip(states) {
-            self.watched.add(key, *state);
-        }
-    }
-
     /// Notes a complete request that gets `error` before it joins a run. The request may be a
     /// WATCH.
     #[cold]
@@ -283,11 +267,6 @@ impl Transaction {
         self.queue.as_ref().map_or(0, CommandQueue::len)
     }
 
-    /// The memory of the watched keys.
-    pub fn watched_bytes(&self) -> usize {
-        self.watched.bytes()
-    }
-
     /// The memory of the queued commands.
     pub fn queued_bytes(&self) -> usize {
         self.queue.as_ref().map_or(0, |queue| queue.len() + queue.item_bytes)
@@ -300,16 +279,6 @@ impl Transaction {
             let lists = commands.capacity() - commands.len() + late_reads.untouched_bytes();
             lists + free_items * size_of::<QueuedItem>()
         })
-    }
-
-    /// Takes the watched keys of a connection that is parked outside of a transaction.
-    pub fn take_watched(&mut self) -> Watched {
-        std::mem::take(&mut self.watched)
-    }
-
-    /// The state outside of MULTI, with these watched keys.
-    pub fn watching(watched: Watched) -> Transaction {
-        Transaction { watched, queue: None }
     }
 
     /// The memory of the queue and of the watched keys.
@@ -416,7 +385,7 @@ impl Transaction {
         let queue = self.queue.take().expect("EXEC follows MULTI");
         let written_keys = queue.late_reads.into_keys();
         let mut reply = ExecReply::new(queue.items, queue.words_len, written_keys, database);
-        reply.epoch = self.epoch();
+        reply.epoch = self.watched.epoch;
         reply.selects = database.and(selected(state));
         if reply.selects.is_some() {
             let start =
@@ -483,11 +452,6 @@ impl Transaction {
             QueuedItem::Reply(..) => None,
         };
         queue.items.iter_mut().enumerate().filter_map(step).collect()
-    }
-
-    /// A copy of the watched keys with their states, for a job.
-    pub fn watched(&self) -> Vec<(Key, KeyState)> {
-        self.watched.iter().map(|(key, state)| (key.into(), state)).collect()
     }
 }
 

@@ -69,11 +69,13 @@ pub(crate) struct Watched {
 }
 
 impl Watched {
-    /// Adds a key. A key that is already watched keeps its first state.
-    pub fn add(&mut self, key: &[u8], state: KeyState) {
-        if !self.states.contains_key(key) {
-            self.states.insert(key.to_vec(), state);
-            self.bytes += key.len() + KEY_BYTES;
+    /// Stores the result of a WATCH. A key that is already watched keeps its first state.
+    pub fn add(&mut self, keys: &[&[u8]], states: &[KeyState]) {
+        for (&key, &state) in keys.iter().zip(states) {
+            if !self.states.contains_key(key) {
+                self.states.insert(key.to_vec(), state);
+                self.bytes += key.len() + KEY_BYTES;
+            }
         }
     }
 

@@ -176,7 +176,7 @@ impl Wait {
         let mut read = match conn.run().kind() {
             RunKind::Write => {
                 let keep = conn.repeats_keys();
-                let batch = conn.runs.current_mut().take_batch(keep);
+                let batch = conn.runs.current.take_batch(keep);
                 return self.begin_write(conn, view, batch);
             }
             _ if let Some(hold) = admission::hold_of_run(conn, view, &[]) => {
@@ -212,25 +212,6 @@ impl Wait {
         let (write, next) = WriteWait::begin(conn, view, batch);
         *self = Wait::Write(write);
         next
-    }
-
-    /// Undoes the wait's registrations at the node, because the client has left.
-    pub fn leave(&self, view: &impl NodeView) {
-        match self {
-            Wait::Pop(pop) if let Some(id) = pop.blocked_id() => view.leave_queues(id),
-            Wait::Psync(replica) => replica.leave(view),
-            _ => {}
-        }
-    }
-
-    /// True if the run's reads are executed as soon as their ReadIndex comes.
-    pub fn awaits_read_index(&self) -> bool {
-        matches!(self, Wait::Read(ReadWait::Strong))
-    }
-
-    /// True while a reader thread works on the next reply.
-    pub fn awaits_reader(&self) -> bool {
-        matches!(self, Wait::ColdWindow(_) | Wait::Read(ReadWait::Readers { .. }))
     }
 
     /// The memory that the wait holds for its commands.
@@ -293,17 +274,17 @@ impl Connection {
     /// thread or another group produces.
     #[cold]
     pub(super) fn flush_or_await_window(&mut self) -> Option<Next> {
-        if let Some(reply) = self.responder.take_cold() {
+        if let Some(reply) = self.responder.writer.take_cold() {
             return self.begin_wait(Wait::ColdWindow(Box::new(ColdWindow::new(reply))));
         }
-        let Some(id) = self.responder.writer().awaited_remote() else { return Some(Next::Flush) };
+        let Some(id) = self.responder.writer.awaited_remote() else { return Some(Next::Flush) };
         self.wait = Wait::Exchange(Exchange::Window);
         Some(Next::Ask(Request::Forwarded(ForwardedRequest::Window(id, self.profile().protocol))))
     }
 
     /// Returns `wait`, or a flush if the client has yet to get earlier replies.
     pub(super) fn after_flush(&mut self, wait: Next) -> Next {
-        if self.responder.new_output() == 0 {
+        if self.responder.writer.new_len() == 0 {
             return wait;
         }
         // A client that does not read would miss its turn for working memory, and hold up the

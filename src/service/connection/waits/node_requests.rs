@@ -146,7 +146,7 @@ impl Wait {
     ) -> Option<Next> {
         // The call may block, so the client gets its earlier replies first.
         if matches!(asked, NodeRequest::Changes { cluster: Some(_), .. })
-            && conn.responder.new_output() > 0
+            && conn.responder.writer.new_len() > 0
         {
             return conn.hold_request(asked, view.now());
         }

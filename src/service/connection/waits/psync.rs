@@ -269,7 +269,7 @@ impl PsyncWait {
         view: &impl NodeView,
         bytes: &[u8],
     ) -> Option<Next> {
-        conn.responder.put_raw(bytes);
+        conn.output().extend_from_slice(bytes);
         self.sent_at = view.now();
         Some(Next::Flush)
     }

@@ -55,7 +55,7 @@ impl RdbTransfer {
         match reply {
             Reply::Null => return conn.sleep_until(view.now() + LOOK_INTERVAL),
             Reply::Bulk(piece) => {
-                conn.responder.put_raw(&piece);
+                conn.output().extend_from_slice(&piece);
                 self.has_begun = true;
                 return Some(Next::Flush);
             }

@@ -56,7 +56,7 @@ impl ReadPass {
         let mut stop = None;
 
         while conn.has_next_read() {
-            let (command, cursor) = conn.runs.current().next_read();
+            let (command, cursor) = conn.runs.current.next_read();
             let mut estimated = 0;
             let outcome = if let Some(tasks) = &mut conn.read_tasks
                 && let Some(finished) = tasks.take(&records, &command, count - done, view.turn())
@@ -98,7 +98,7 @@ impl ReadPass {
 
         match stop {
             None => conn.end_reads(),
-            Some(_) => conn.runs.current_mut().phase = Phase::Rest,
+            Some(_) => conn.runs.current.phase = Phase::Rest,
         }
         if has_cold {
             store.read_counts.add(done.saturating_sub(misses), misses.min(done));
@@ -110,7 +110,7 @@ impl ReadPass {
             _ => {}
         }
         if let (None, Some(Ok(reserved))) = (&stop, memory) {
-            conn.responder.hold(reserved);
+            conn.responder.writer.hold(reserved);
         }
         stop.unwrap_or(PassEnd::Done { work })
     }

@@ -220,7 +220,7 @@ impl ReadWait {
         let pause = tasks.take_pause();
         let mut jobs = Vec::new();
         if pause.is_none() {
-            match tasks.begin(conn.runs.current(), view, is_local, position, may_wait) {
+            match tasks.begin(&conn.runs.current, view, is_local, position, may_wait) {
                 Ok(begun) => jobs = begun,
                 Err(shortage) => {
                     return (self.lack_memory(conn, view, shortage, is_local), jobs);
@@ -320,7 +320,7 @@ impl RunningWalk {
         }
         let is_whole = store.following.was_whole_since(self.copy_revision);
         conn.finish_reads([if is_whole { outcome } else { Rejected::Copying.into() }]);
-        conn.responder.hold(reserved);
+        conn.responder.writer.hold(reserved);
         Ok(conn.done(view))
     }
 }

@@ -94,7 +94,7 @@ impl SearchWait {
                 Some(SearchEnd::Reply(reply)) => self.end_query(conn, view, reply),
                 Some(SearchEnd::LongReply(reply, reserved)) => {
                     conn.finish_ask(reply);
-                    conn.responder.hold(reserved);
+                    conn.responder.writer.hold(reserved);
                     conn.done(view)
                 }
                 Some(SearchEnd::Keys(keys, index, next)) => {

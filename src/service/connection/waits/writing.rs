@@ -227,7 +227,7 @@ pub(crate) struct StampWait(StampChunks);
 impl StampWait {
     pub fn new(conn: &mut Connection, view: &impl NodeView) -> StampWait {
         let keep = conn.repeats_keys();
-        let writes = conn.runs.current_mut().take_writes(keep);
+        let writes = conn.runs.current.take_writes(keep);
         conn.has_stamped = true;
         view.count(RunKind::Stamp);
         conn.track(view);
