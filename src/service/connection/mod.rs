@@ -85,7 +85,6 @@ use self::replies::Responder;
 use self::requests::index_check::IndexChecks;
 use self::requests::long_request::LongRequest;
 pub use self::requests::long_request::Upload;
-use self::requests::router::Router;
 use self::runs::RunQueue;
 pub use self::runs::in_flight::InFlight;
 pub use self::runs::reply_sizes::ValueSize;
@@ -122,7 +121,9 @@ pub struct Connection {
     long: LongRequest,
     index_checks: IndexChecks,
     transaction: Transaction,
-    router: Router,
+    /// The number of commands up to the latest eventual write that has needed a commit in another
+    /// group. `None` if no further input was waiting then.
+    forwarded_stamp_end: Option<u64>,
     /// After a request has asked for the feature level: true if the node has found it. Requests
     /// that arrived together share the answer, or each would wait for a time-out of its own.
     has_found_level: Option<bool>,
@@ -221,7 +222,7 @@ impl Connection {
             long: LongRequest::default(),
             index_checks: IndexChecks::default(),
             transaction: Transaction::default(),
-            router: Router::default(),
+            forwarded_stamp_end: None,
             has_found_level: None,
             is_by_hand: false,
             redirects_revision: 0,

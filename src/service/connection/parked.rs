@@ -44,7 +44,7 @@ impl Connection {
         let Wait::Pop(pop) = mem::take(&mut self.wait) else {
             unreachable!("only a pop is blocked on keys");
         };
-        // The router, the checks of indexes and the found level only spare later requests a wait.
+        // `forwarded_stamp_end`, `index_checks` and `has_found_level` only spare requests a wait.
         let needs_reader = !self.reader.is_empty() || self.profile().protocol == Protocol::Line;
         let watched = mem::take(&mut self.transaction.watched);
         Some(ParkedConnection {

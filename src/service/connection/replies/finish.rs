@@ -5,11 +5,10 @@
 
 use nodesync_base::types::{Failure, NodeId, Outcome, Rejected, Unserved};
 use nodesync_commands::table::Reply;
+use nodesync_protocol::BlockingPop;
 use nodesync_protocol::admission::check_rights;
-use nodesync_protocol::{BlockingPop, ConnState};
 
 use super::WriteResults;
-use crate::connection::runs::RunQueue;
 use crate::connection::runs::run::Run;
 use crate::connection::{AnswerUse, Connection};
 
@@ -24,7 +23,7 @@ impl Connection {
     ) {
         // Writes without a stamper have taken a commit in another group.
         if stamper.is_none() {
-            self.router.note_forwarded_stamp(!self.reader.is_empty(), &self.state);
+            self.forwarded_stamp_end = (!self.reader.is_empty()).then_some(self.profile().commands);
         }
         let outcomes = result.map(|existed| self.run().stamped_outcomes(&existed));
         self.finish_write(outcomes, stamper);
@@ -81,7 +80,7 @@ impl Connection {
         let mut outcomes = match result {
             Ok(outcomes) => outcomes,
             Err(unserved) => {
-                refuse(&mut self.runs, unserved, &self.state);
+                self.refuse(unserved);
                 return self.take_results(WriteResults::default());
             }
         };
@@ -98,7 +97,7 @@ impl Connection {
             while outcomes.pop_if(|outcome| *outcome == refused).is_some() {
                 end -= 1;
             }
-            refuse(&mut self.runs, why, &self.state);
+            self.refuse(why);
         }
         let outcomes = outcomes.into_iter();
         let replies = Default::default();
@@ -117,23 +116,25 @@ impl Connection {
         self.runs.current.refuse(reply, 0);
         self.take_results(WriteResults::default());
     }
-}
 
-/// Lets the reason why the oldest run was not served answer its launched commands.
-#[cold]
-fn refuse(runs: &mut RunQueue, unserved: Unserved, state: &ConnState) {
-    let awaited = match unserved {
-        Unserved::Rejected(Rejected::Joining | Rejected::Loading) => {
-            state.server_info.awaited.text()
-        }
-        _ => None,
-    };
-    // A write that may be done must not be done again, nor be seen by a read before it.
-    let is_sent_write = |run: &Run| run.phase.is_early() && run.writes_end() > 0;
-    let spares_from = match unserved {
-        Unserved::Rejected(_) => 0,
-        Unserved::Unknown(_) if runs.others().any(is_sent_write) => usize::MAX,
-        Unserved::Unknown(_) => runs.current.writes_end(),
-    };
-    runs.current.refuse(awaited.map_or(Reply::Unserved(unserved), Reply::Loading), spares_from);
+    /// Lets the reason why the oldest run was not served answer its launched commands.
+    #[cold]
+    fn refuse(&mut self, unserved: Unserved) {
+        let awaited = match unserved {
+            Unserved::Rejected(Rejected::Joining | Rejected::Loading) => {
+                self.state.server_info.awaited.text()
+            }
+            _ => None,
+        };
+        // A write that may be done must not be done again, nor be seen by a read before it.
+        let is_sent_write = |run: &Run| run.phase.is_early() && run.writes_end() > 0;
+        let spares_from = match unserved {
+            Unserved::Rejected(_) => 0,
+            Unserved::Unknown(_) if self.runs.others().any(is_sent_write) => usize::MAX,
+            Unserved::Unknown(_) => self.runs.current.writes_end(),
+        };
+        self.runs
+            .current
+            .refuse(awaited.map_or(Reply::Unserved(unserved), Reply::Loading), spares_from);
+    }
 }

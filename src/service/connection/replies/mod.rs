@@ -12,7 +12,7 @@ mod pushes;
 mod reads;
 mod remote;
 mod results;
-pub mod writer;
+mod writer;
 
 use nodesync_base::types::{NodeId, Outcome, Rejected, Reserved, Unserved, Value};
 use nodesync_commands::table::{Reply, ReplyShape};

@@ -3,11 +3,10 @@
 //! which `lookahead` sends. This file parses those runs, and limits their number and memory.
 
 use nodesync_base::clock::Now;
-use nodesync_protocol::{ConnState, NodeRequest, Profile, Reply};
+use nodesync_protocol::{NodeRequest, Profile, Reply};
 
 use super::RequestStatus;
 use crate::connection::Connection;
-use crate::connection::runs::RunQueue;
 use crate::connection::runs::phase::Phase;
 use crate::connection::runs::run::Run;
 
@@ -49,14 +48,27 @@ impl Connection {
         // Add the last command to the estimate of the replies, which the next run needs.
         self.runs.expects_long_replies();
 
-        let is_launched = !matches!(taken, RequestStatus::Ask(_))
-            && launch_newest(&mut self.runs, !self.reader.is_empty(), now, &self.state);
+        let is_launched = !matches!(taken, RequestStatus::Ask(_)) && self.launch_newest(now);
         self.save_requests();
         self.runs.return_to_oldest(&mut self.state.calls);
         let RequestStatus::Ask(tracking) = taken else { return is_launched };
         let reply = answer(self.profile(), &tracking);
         self.finish_tracking(tracking, reply);
         true
+    }
+
+    /// Launches the newest run. False if that run must wait until it is the oldest.
+    fn launch_newest(&mut self, now: Now) -> bool {
+        // A run with nothing but PUBLISH stays out of the log, unless a request waits after the run.
+        let holds_up = self.runs.current.has_only_messages() && !self.reader.is_empty();
+        // A scan cannot go through the log before a write, and must not see that write.
+        let may_launch = (self.runs.current.needs_majority() || holds_up)
+            && (self.runs.current.only_reads() && !holds_up
+                || !self.runs.others().any(Run::is_unlogged));
+        if may_launch {
+            self.runs.current.launch_early(holds_up, now, self.state.node.clock);
+        }
+        may_launch
     }
 
     /// True if further requests could be sent beside the [runs in flight](crate::InFlight::Runs).
@@ -88,17 +100,4 @@ impl Connection {
             && oldest.own_bytes() + self.state.calls.request_bytes() + self.runs.later_bytes()
                 < RUN_BYTES_MAX
     }
-}
-
-/// Launches the newest run. False if that run must wait until it is the oldest.
-fn launch_newest(runs: &mut RunQueue, has_input: bool, now: Now, state: &ConnState) -> bool {
-    // A run with nothing but PUBLISH stays out of the log, unless a request waits after the run.
-    let holds_up = runs.current.has_only_messages() && has_input;
-    // A scan cannot go through the log before a write, and must not see that write.
-    let may_launch = (runs.current.needs_majority() || holds_up)
-        && (runs.current.only_reads() && !holds_up || !runs.others().any(Run::is_unlogged));
-    if may_launch {
-        runs.current.launch_early(holds_up, now, state.node.clock);
-    }
-    may_launch
 }

@@ -10,8 +10,6 @@ use nodesync_protocol::command::{self, CommandSpec};
 use nodesync_protocol::{ConnState, MonitorLine, Protocol};
 
 use crate::connection::Connection;
-use crate::connection::input::RequestReader;
-use crate::connection::replies::writer::ReplyWriter;
 use crate::connection::statistics::large_calls::{note_large_replies, note_large_request};
 use crate::connection::statistics::reparse::note_uses;
 use crate::connection::statistics::slow_calls::slow_calls;
@@ -67,7 +65,39 @@ impl Connection {
         let has_copies = !calls.run.requests.is_empty() || !calls.run.shown.is_empty();
         let has_queued = calls.run.ends_in_multi || calls.queued.is_some();
         if slow.is_some() || calls.counts_keys || has_copies || has_queued {
-            note_requests(&mut self.state, &self.reader, &self.responder.writer, took, bytes, slow);
+            self.note_requests(took, bytes, slow);
+        }
+    }
+
+    /// Parses the run's requests again, for HOTKEYS, COMMANDLOG and at most `slow` entries of
+    /// SLOWLOG. Their last `bytes` bytes are still in the receive buffer.
+    #[cold]
+    fn note_requests(&mut self, took: Duration, bytes: usize, slow: Option<usize>) {
+        let state = &mut self.state;
+        let protocol = state.profile.protocol;
+        // The bytes of a request of several megabytes may be gone already.
+        let mut requests = self.reader.input.consumed(bytes).unwrap_or_default();
+        let mut saved = std::mem::take(&mut state.calls.run.requests);
+        if !saved.is_empty() {
+            saved.extend_from_slice(requests);
+            requests = &saved;
+        }
+        let answered = &mut state.calls.answered;
+        if let Some(count) = slow {
+            let earlier = state.calls.queued.as_deref();
+            answered.slow.extend(slow_calls(earlier, requests, protocol, took, count));
+        }
+        answered.shown.extend(std::mem::take(&mut state.calls.run.shown));
+        if state.calls.counts_keys {
+            note_large_replies(state, requests, self.responder.writer.is_within_reply());
+            note_uses(&mut state.calls, requests, protocol, took);
+        }
+        // SLOWLOG needs the queued requests when their EXEC turns out to be slow.
+        if state.calls.run.ends_in_multi {
+            let kept = Some(requests).filter(|requests| !requests.is_empty());
+            state.calls.queued.get_or_insert_default().add(kept, requests.len().max(bytes));
+        } else {
+            state.calls.queued = None;
         }
     }
 
@@ -95,44 +125,6 @@ impl Connection {
             self.state.caching.has_caching_call &=
                 spec.is_some_and(|spec| spec.name.starts_with("client|"));
         }
-    }
-}
-
-/// Parses the run's requests again, for HOTKEYS, COMMANDLOG and at most `slow` entries of SLOWLOG.
-/// Their last `bytes` bytes are still in the receive buffer.
-#[cold]
-fn note_requests(
-    state: &mut ConnState,
-    reader: &RequestReader,
-    writer: &ReplyWriter,
-    took: Duration,
-    bytes: usize,
-    slow: Option<usize>,
-) {
-    let protocol = state.profile.protocol;
-    // The bytes of a request of several megabytes may be gone already.
-    let mut requests = reader.input.consumed(bytes).unwrap_or_default();
-    let mut saved = std::mem::take(&mut state.calls.run.requests);
-    if !saved.is_empty() {
-        saved.extend_from_slice(requests);
-        requests = &saved;
-    }
-    let answered = &mut state.calls.answered;
-    if let Some(count) = slow {
-        let earlier = state.calls.queued.as_deref();
-        answered.slow.extend(slow_calls(earlier, requests, protocol, took, count));
-    }
-    answered.shown.extend(std::mem::take(&mut state.calls.run.shown));
-    if state.calls.counts_keys {
-        note_large_replies(state, requests, writer.is_within_reply());
-        note_uses(&mut state.calls, requests, protocol, took);
-    }
-    // SLOWLOG needs the queued requests when their EXEC turns out to be slow.
-    if state.calls.run.ends_in_multi {
-        let kept = Some(requests).filter(|requests| !requests.is_empty());
-        state.calls.queued.get_or_insert_default().add(kept, requests.len().max(bytes));
-    } else {
-        state.calls.queued = None;
     }
 }
 

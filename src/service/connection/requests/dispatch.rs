@@ -19,10 +19,8 @@ use nodesync_protocol::command::{
 use nodesync_protocol::{BlockingPop, ConnState, NodeRequest};
 
 use super::RequestStatus;
-use super::messages::carries_messages;
-use super::router::{RouteChoice, may_log_watch};
+use super::router::RouteChoice;
 use crate::connection::runs::deferred::{Action, Deferred};
-use crate::connection::runs::run::Run;
 use crate::connection::transaction::Transaction;
 use crate::connection::{AnswerUse, Connection};
 
@@ -58,23 +56,6 @@ fn queue(
             transaction.push_script(spec.name, args.end(), step, state)
         }
         _ => transaction.push_connection_command(spec, args, state),
-    }
-}
-
-/// Notes the keys that a command of the run watches, or that its client caches.
-#[inline(always)]
-fn note_keys(
-    run: &mut Run,
-    state: &mut ConnState,
-    transaction: &Transaction,
-    command: &Command<'_>,
-) {
-    if matches!(command, Command::Watch(_)) {
-        run.note_watch(command, transaction.watched.epoch, state);
-    }
-    if state.caching.tracking.is_some() {
-        state.caching.note(command);
-        run.take_keys(state);
     }
 }
 
@@ -150,7 +131,7 @@ impl Connection {
         let parsed = match spec.handler {
             Handler::Store(_) => read(spec, args, database, &mut names, true, &self.state),
             Handler::Transaction(TransactionStep::Watch) if !self.transaction.is_open() => {
-                let may_be_logged = may_log_watch(mode, len, &self.runs, &self.state);
+                let may_be_logged = self.may_log_watch(mode, len);
                 self.transaction.read_watch(spec, args, &mut names, may_be_logged, &self.state)
             }
             Handler::Script(parse) => return self.join_script(len, spec, parse(args)),
@@ -178,7 +159,7 @@ impl Connection {
                     return RequestStatus::NotYet;
                 }
                 let RouteChoice { route, own_route } =
-                    self.router.choose(&mut parsed.command, mode, len, &self.runs, &self.state);
+                    self.choose_route(&mut parsed.command, mode, len);
                 let run = &mut self.runs.current;
                 // Another route or a full run: this command begins the next run.
                 if !run.push(&parsed, route, len, &self.state) {
@@ -188,7 +169,13 @@ impl Connection {
                     run.note_piggybacked(own_route, &self.state);
                     run.piggybacked.sizes += usize::from(parsed.command.is_eventual_size());
                 }
-                note_keys(run, &mut self.state, &self.transaction, &parsed.command);
+                if matches!(parsed.command, Command::Watch(_)) {
+                    run.note_watch(&parsed.command, self.transaction.watched.epoch, &self.state);
+                }
+                if self.state.caching.tracking.is_some() {
+                    self.state.caching.note(&parsed.command);
+                    run.take_keys(&mut self.state);
+                }
                 self.joined(len, spec)
             }
             Err(reply) if reply == SHORT_OF_MEMORY => self.await_decoding(len),
@@ -218,7 +205,7 @@ impl Connection {
                 spec.run(args, &mut self.state, TABLE)
             }
             _ if spec.name == "client|tracking" => return self.track_ahead(len, spec),
-            _ if spec.publishes() && carries_messages(len, false, &self.runs, &self.state) => {
+            _ if spec.publishes() && self.carries_messages(len, false) => {
                 return self.carry_message(len, spec);
             }
             _ if spec.may_be_deferred(args, &self.state) => {

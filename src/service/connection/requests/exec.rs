@@ -7,16 +7,12 @@
 
 use nodesync_base::types::{Key, KeyState, Outcome};
 use nodesync_commands::table::Reply;
-use nodesync_protocol::ConnState;
 use nodesync_protocol::command::{self, CommandSpec, Handler, HandlerResponse};
 use nodesync_protocol::framing::input::KEEP_BYTES;
 
 use super::RequestStatus;
-use super::messages::carried_messages;
-use crate::connection::input::RequestReader;
 use crate::connection::runs::deferred::Action;
-use crate::connection::runs::run::{Route, Run};
-use crate::connection::transaction::Transaction;
+use crate::connection::runs::run::Route;
 use crate::connection::transaction::watched::{LateStates, Watched};
 use crate::connection::{AnswerUse, Connection};
 
@@ -31,8 +27,7 @@ impl Connection {
             || self.transaction.has_script()
             || !self.transaction.watched.is_empty()
             || !pending.is_empty();
-        let messages =
-            carried_messages(&mut self.transaction, needs_store, &self.runs, &mut self.state);
+        let messages = self.carried_messages(needs_store);
         if self.transaction.is_barrier(&self.state) && self.runs.owes_replies()
             || !messages.is_empty() && self.runs.owes_message()
         {
@@ -61,9 +56,7 @@ impl Connection {
         let watched_bytes = self.transaction.watched.bytes();
         let _scratch =
             (watched_bytes > KEEP_BYTES).then(|| self.state.count_scratch(2 * watched_bytes));
-        let Connection { transaction, runs, state, .. } = self;
-        if !push_transaction(transaction, &pending, messages, needs_store, &mut runs.current, state)
-        {
+        if !self.push_transaction(&pending, messages, needs_store) {
             return RequestStatus::NotYet;
         }
         if stays_together {
@@ -109,54 +102,54 @@ impl Connection {
         };
         self.reply_now(len, None, Err(reply))
     }
-}
 
-/// Adds the open transaction to the run, with the keys of its `pending` WATCHes and with its
-/// encoded PUBLISH `messages`. False if the transaction cannot join.
-fn push_transaction(
-    transaction: &mut Transaction,
-    pending: &[(Key, KeyState)],
-    messages: Vec<Vec<u8>>,
-    needs_store: bool,
-    run: &mut Run,
-    state: &mut ConnState,
-) -> bool {
-    let route = Route::through_log(state);
-    let len = transaction.command_len()
-        + Watched::bytes_of(pending.iter().map(|(key, _)| &key[..]))
-        + messages.iter().map(Vec::len).sum::<usize>();
-    if !transaction.has_script() {
-        let commands;
-        let mut exec = transaction.command();
-        exec.watched.extend(pending.iter().map(|(key, state)| (&key[..], *state)));
-        if !messages.is_empty() {
-            commands = [exec.commands, &messages.concat()[..]].concat();
-            exec.commands = &commands;
+    /// Adds the open transaction to the run, with the keys of its `pending` WATCHes and with its
+    /// encoded PUBLISH `messages`. False if the transaction cannot join.
+    fn push_transaction(
+        &mut self,
+        pending: &[(Key, KeyState)],
+        messages: Vec<Vec<u8>>,
+        needs_store: bool,
+    ) -> bool {
+        let Connection { transaction, runs, state, .. } = self;
+        let run = &mut runs.current;
+        let route = Route::through_log(state);
+        let len = transaction.command_len()
+            + Watched::bytes_of(pending.iter().map(|(key, _)| &key[..]))
+            + messages.iter().map(Vec::len).sum::<usize>();
+        if !transaction.has_script() {
+            let commands;
+            let mut exec = transaction.command();
+            exec.watched.extend(pending.iter().map(|(key, state)| (&key[..], *state)));
+            if !messages.is_empty() {
+                commands = [exec.commands, &messages.concat()[..]].concat();
+                exec.commands = &commands;
+            }
+            return run.push_exec(exec, !needs_store, route, len, state);
         }
-        return run.push_exec(exec, !needs_store, route, len, state);
+        if run.has_commands() {
+            return false;
+        }
+        let steps = transaction.take_steps(messages);
+        let mut watched: Vec<_> =
+            transaction.watched.iter().map(|(key, state)| (key.into(), state)).collect();
+        watched.extend_from_slice(pending);
+        run.push_transaction(steps, watched, route, len, state);
+        // As in Redis, MONITOR shows EXEC after the commands of its scripts.
+        state.calls.run.script_at = state.calls.run.shown.len();
+        true
     }
-    if run.has_commands() {
-        return false;
-    }
-    let steps = transaction.take_steps(messages);
-    let mut watched: Vec<_> =
-        transaction.watched.iter().map(|(key, state)| (key.into(), state)).collect();
-    watched.extend_from_slice(pending);
-    run.push_transaction(steps, watched, route, len, state);
-    // As in Redis, MONITOR shows EXEC after the commands of its scripts.
-    state.calls.run.script_at = state.calls.run.shown.len();
-    true
-}
 
-/// True if the first request in the input depends on a SELECT whose EXEC is still in flight.
-pub(super) fn awaits_database(reader: &RequestReader, state: &ConnState) -> bool {
-    if state.selecting.is_empty() || state.queued_database.is_some() {
-        return false;
+    /// True if the first request in the input depends on a SELECT whose EXEC is still in flight.
+    pub(super) fn awaits_database(&self) -> bool {
+        if self.state.selecting.is_empty() || self.state.queued_database.is_some() {
+            return false;
+        }
+        let args = self.reader.request();
+        let has_keys = command::find(args.at(0)).map(|spec| spec.named(args)).is_some_and(|spec| {
+            matches!(spec.handler, Handler::Store(_) | Handler::Script(_) | Handler::With)
+                || spec.name == "watch"
+        });
+        has_keys || self.state.is_limited || self.state.node.is_monitored
     }
-    let args = reader.request();
-    let has_keys = command::find(args.at(0)).map(|spec| spec.named(args)).is_some_and(|spec| {
-        matches!(spec.handler, Handler::Store(_) | Handler::Script(_) | Handler::With)
-            || spec.name == "watch"
-    });
-    has_keys || state.is_limited || state.node.is_monitored
 }

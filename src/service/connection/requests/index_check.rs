@@ -92,26 +92,6 @@ impl IndexChecks {
         }
     }
 
-    /// Begins the check with these words. `later_bytes` of input follow its request.
-    fn begin(
-        &mut self,
-        words: Vec<Bytes>,
-        spec: &'static CommandSpec,
-        later_bytes: usize,
-        state: &ConnState,
-    ) -> NodeRequest {
-        let commands = state.profile.commands;
-        let check = IndexCheck { words: words.clone(), commands, later_bytes, answer: None };
-        self.latest = Some(Box::new(check));
-        let row = if words[0] == CUTOFFS_ROW.name { CUTOFFS_ROW } else { INDEX_CHECK_ROW };
-        let user = state.profile.user.clone();
-        NodeRequest::Search(Arc::new(SearchCall {
-            deletable: changeable_prefixes(user.rights(), spec).filter(|_| state.is_limited),
-            user,
-            ..SearchCall::of_node(row, words)
-        }))
-    }
-
     /// Takes the node's answer to the latest check.
     pub fn take_answer(&mut self, answer: Reply) {
         self.latest.as_mut().expect("a check has begun").answer = Some(answer);
@@ -159,7 +139,16 @@ impl Connection {
             }
         };
         let later_bytes = self.reader.len().saturating_sub(len);
+        let commands = self.profile().commands;
+        let check = IndexCheck { words: words.clone(), commands, later_bytes, answer: None };
+        self.index_checks.latest = Some(Box::new(check));
         self.answer_use = AnswerUse::IndexCheck;
-        RequestStatus::Ask(self.index_checks.begin(words, spec, later_bytes, &self.state))
+        let row = if words[0] == CUTOFFS_ROW.name { CUTOFFS_ROW } else { INDEX_CHECK_ROW };
+        let user = self.profile().user.clone();
+        RequestStatus::Ask(NodeRequest::Search(Arc::new(SearchCall {
+            deletable: changeable_prefixes(user.rights(), spec).filter(|_| self.state.is_limited),
+            user,
+            ..SearchCall::of_node(row, words)
+        })))
     }
 }

@@ -12,12 +12,10 @@ use nodesync_base::types::{ARGUMENT_BYTES, Consistency, REQUEST_COPIES, Shortage
 use nodesync_commands::table::Reply;
 use nodesync_protocol::command::calls_restore;
 use nodesync_protocol::server::long_requests::RequestPermit;
-use nodesync_protocol::{ConnState, Limits};
 
 use super::RequestStatus;
 use crate::connection::Connection;
 use crate::connection::input::RequestReader;
-use crate::connection::transaction::Transaction;
 
 /// A request renews its reservation after this many new bytes. So a header that only announces a
 /// length reserves nothing, and a client that only trickles loses its place in the queue.
@@ -86,25 +84,13 @@ struct RequestSize {
     memory: usize,
 }
 
-impl RequestSize {
-    fn of(reader: &RequestReader, transaction: &Transaction) -> RequestSize {
-        let known_len = transaction.queued_len() + reader.announced_len();
-        let words = reader.word_count() + transaction.queued().unwrap_or(0);
-        RequestSize {
-            known_len,
-            arrived_len: transaction.queued_len() + reader.len(),
-            memory: REQUEST_COPIES * known_len + ARGUMENT_BYTES * words,
-        }
-    }
-}
-
 /// Whether the connection may read more of a request.
 pub(super) enum MemoryAdmission {
     Granted,
     /// The request must wait for memory.
     Delayed,
-    /// The request is dropped with this error.
-    Refused(&'static str),
+    /// The request is dropped with an error.
+    Refused,
 }
 
 impl LongRequest {
@@ -147,112 +133,6 @@ impl LongRequest {
     pub fn release(&mut self) {
         self.permit = None;
     }
-
-    /// Notes that the request's run is launched, and frees the request's bytes in the input.
-    fn launch(&mut self, reader: &mut RequestReader) {
-        if let Some(permit) = &mut self.permit {
-            permit.launch();
-            reader.input.release_consumed();
-        }
-    }
-
-    /// Reserves the memory for the request so far. False if the request must wait for `waker`.
-    fn reserve(
-        &mut self,
-        size: RequestSize,
-        reader: &mut RequestReader,
-        limits: &Limits,
-        waker: &Waker,
-    ) -> bool {
-        let needed = reader.announced_len();
-        // An estimate may be far too high, so it is capped, and never leads to OOM.
-        let estimate = reader.expected_len().min(limits.working_memory.max() / 2);
-        let bytes = size.memory + REQUEST_COPIES * estimate.saturating_sub(needed);
-        let permit = self.permit.get_or_insert_with(|| limits.long_requests.permit());
-        if !permit.grow_to(bytes, &limits.working_memory, waker) {
-            return false;
-        }
-        permit.note_allocated(size.arrived_len);
-        // RESTORE reserves its memory itself, and would wait for this reservation.
-        if calls_restore(reader.request()) {
-            permit.release_memory();
-        }
-        reader.input.reserve(needed.max(estimate));
-        self.admitted_len = size.known_len;
-        self.arrived_len = size.arrived_len;
-        true
-    }
-
-    /// Decides whether the connection may read more of the request.
-    fn admit(
-        &mut self,
-        reader: &mut RequestReader,
-        transaction: &Transaction,
-        state: &ConnState,
-    ) -> MemoryAdmission {
-        let limits = &state.server_info.limits;
-        let size = RequestSize::of(reader, transaction);
-        let is_long = size.arrived_len.min(size.known_len) >= STEP_BYTES
-            && size.memory > limits.working_memory.small_bytes();
-        if self.admitted_len > 0 && (self.permit.is_none() || !is_long) {
-            // The previous long request is over. Free its buffers, because the client may stay
-            // silent.
-            reader.trim();
-            *self = LongRequest::default();
-        }
-        self.is_possible = is_long || transaction.is_open();
-        if !is_long {
-            return MemoryAdmission::Granted;
-        }
-        let too_long = self.is_too_long(size, reader, state).then_some(TOO_LONG);
-        if let Some(reason) = too_long.or(transaction.dropped_for()) {
-            return MemoryAdmission::Refused(reason);
-        }
-        let has_grown = size.known_len >= self.admitted_len + STEP_BYTES
-            || size.arrived_len.abs_diff(self.arrived_len) >= STEP_BYTES;
-        // `waits/admission.rs` gets the first permit, because the request may have to wait for the
-        // log too. It also repeats a reservation that fails here, with the client's waker.
-        if self.permit.is_none() || has_grown && !self.reserve(size, reader, limits, Waker::noop())
-        {
-            return MemoryAdmission::Delayed;
-        }
-        MemoryAdmission::Granted
-    }
-
-    /// True if no wait would give the request its memory.
-    fn is_too_long(&self, size: RequestSize, reader: &RequestReader, state: &ConnState) -> bool {
-        let memory = &state.server_info.limits.working_memory;
-        // The received bytes are freed before the store makes its copy.
-        let peak = size.memory - size.known_len;
-        // Until this request is admitted, earlier requests hold the memory that it will get.
-        let is_admitted = self.admitted_len > 0;
-        // An admitted request has the block for its bytes already.
-        let missing = if is_admitted { peak - size.known_len } else { peak };
-        if is_admitted && lacks_memory_for_copies(missing, reader, state) {
-            return true;
-        }
-        // A request within the bound is never refused: it may be a deletion that frees memory.
-        let bound = if is_admitted { memory.negligible_bytes() } else { memory.max_with_spare() };
-        // The pool counts the received bytes as another request's, which would free them. Add them
-        // back.
-        let received = self.reserved_bytes().min(self.arrived_len);
-        peak > bound && !memory.fits_alone(missing + received)
-    }
-}
-
-/// True if the request is huge, and the process lacks the memory for all its possible copies. The
-/// check comes this early because a committed entry cannot be refused.
-fn lacks_memory_for_copies(missing: usize, reader: &RequestReader, state: &ConnState) -> bool {
-    let memory = &state.server_info.limits.working_memory;
-    let len = reader.announced_len();
-    if len <= memory.max() / HUGE_PARTS {
-        return false;
-    }
-    let is_eventual = state.profile.consistency == Consistency::Eventual
-        || reader.word_count() > 0 && reader.request().is(0, "with");
-    let copies = if is_eventual { FURTHER_EVENTUAL_COPIES } else { FURTHER_COPIES };
-    // The allocator rounds each copy up.
-    !memory.may_overdraw(missing + copies * (len + len / 8))
 }
 
 impl Connection {
@@ -273,19 +153,42 @@ impl Connection {
         let unparsed_len = self.reader.len().saturating_sub(self.reader.announced_len());
         let unparsed =
             REQUEST_COPIES * unparsed_len + ARGUMENT_BYTES * (unparsed_len / WORD_LEN_MIN);
-        let received = RequestSize::of(&self.reader, &self.transaction).memory + unparsed;
+        let received = self.request_size().memory + unparsed;
         received.max(self.long.reserved_bytes())
     }
 
-    /// Reserves the memory for a long request. False if the request must wait for `waker`.
-    pub(crate) fn reserve_request(&mut self, waker: &Waker) -> bool {
-        let size = RequestSize::of(&self.reader, &self.transaction);
-        self.long.reserve(size, &mut self.reader, &self.state.server_info.limits, waker)
+    /// The size of the open transaction and the incomplete request.
+    fn request_size(&self) -> RequestSize {
+        let known_len = self.transaction.queued_len() + self.reader.announced_len();
+        let words = self.reader.word_count() + self.transaction.queued().unwrap_or(0);
+        RequestSize {
+            known_len,
+            arrived_len: self.transaction.queued_len() + self.reader.len(),
+            memory: REQUEST_COPIES * known_len + ARGUMENT_BYTES * words,
+        }
     }
 
-    /// Refuses a long request, because it has waited too long.
-    pub(crate) fn give_up_request(&mut self) {
-        self.drop_request(IN_USE);
+    /// Reserves the memory for the request so far. False if the request must wait for `waker`.
+    pub(crate) fn reserve_request(&mut self, waker: &Waker) -> bool {
+        let size = self.request_size();
+        let limits = &self.state.server_info.limits;
+        let needed = self.reader.announced_len();
+        // An estimate may be far too high, so it is capped, and never leads to OOM.
+        let estimate = self.reader.expected_len().min(limits.working_memory.max() / 2);
+        let bytes = size.memory + REQUEST_COPIES * estimate.saturating_sub(needed);
+        let permit = self.long.permit.get_or_insert_with(|| limits.long_requests.permit());
+        if !permit.grow_to(bytes, &limits.working_memory, waker) {
+            return false;
+        }
+        permit.note_allocated(size.arrived_len);
+        // RESTORE reserves its memory itself, and would wait for this reservation.
+        if calls_restore(self.reader.request()) {
+            permit.release_memory();
+        }
+        self.reader.input.reserve(needed.max(estimate));
+        self.long.admitted_len = size.known_len;
+        self.long.arrived_len = size.arrived_len;
+        true
     }
 
     /// Lets the first request in the input wait for the memory to decode it, or refuses it.
@@ -320,19 +223,79 @@ impl Connection {
         }
         self.reader.input.release();
         if !self.run().is_empty() {
-            self.long.launch(&mut self.reader);
+            // The run is launched, so the input need not keep the bytes of its request.
+            if let Some(permit) = &mut self.long.permit {
+                permit.launch();
+                self.reader.input.release_consumed();
+            }
             return MemoryAdmission::Granted;
         }
-        let admission = self.long.admit(&mut self.reader, &self.transaction, &self.state);
-        if let MemoryAdmission::Refused(reason) = admission {
-            self.drop_request(reason);
+        let size = self.request_size();
+        let is_long = size.arrived_len.min(size.known_len) >= STEP_BYTES
+            && size.memory > self.limits().working_memory.small_bytes();
+        if self.long.admitted_len > 0 && (!self.long.has_permit() || !is_long) {
+            // The previous long request is over. Free its buffers, because the client may stay
+            // silent.
+            self.reader.trim();
+            self.long = LongRequest::default();
         }
-        admission
+        self.long.is_possible = is_long || self.transaction.is_open();
+        if !is_long {
+            return MemoryAdmission::Granted;
+        }
+        let too_long = self.is_too_long(size).then_some(TOO_LONG);
+        if let Some(reason) = too_long.or(self.transaction.dropped_for()) {
+            self.drop_request(reason);
+            return MemoryAdmission::Refused;
+        }
+        let has_grown = size.known_len >= self.long.admitted_len + STEP_BYTES
+            || size.arrived_len.abs_diff(self.long.arrived_len) >= STEP_BYTES;
+        // `waits/admission.rs` gets the first permit, because the request may have to wait for the
+        // log too. It also repeats a reservation that fails here, with the client's waker.
+        if !self.long.has_permit() || has_grown && !self.reserve_request(Waker::noop()) {
+            return MemoryAdmission::Delayed;
+        }
+        MemoryAdmission::Granted
+    }
+
+    /// True if no wait would give the request its memory.
+    fn is_too_long(&self, size: RequestSize) -> bool {
+        let memory = &self.limits().working_memory;
+        // The received bytes are freed before the store makes its copy.
+        let peak = size.memory - size.known_len;
+        // Until this request is admitted, earlier requests hold the memory that it will get.
+        let is_admitted = self.long.admitted_len > 0;
+        // An admitted request has the block for its bytes already.
+        let missing = if is_admitted { peak - size.known_len } else { peak };
+        if is_admitted && self.lacks_memory_for_copies(missing) {
+            return true;
+        }
+        // A request within the bound is never refused: it may be a deletion that frees memory.
+        let bound = if is_admitted { memory.negligible_bytes() } else { memory.max_with_spare() };
+        // The pool counts the received bytes as another request's, which would free them. Add them
+        // back.
+        let received = self.long.reserved_bytes().min(self.long.arrived_len);
+        peak > bound && !memory.fits_alone(missing + received)
+    }
+
+    /// True if the request is huge, and the process lacks the memory for all its possible copies.
+    /// The check comes this early because a committed entry cannot be refused.
+    fn lacks_memory_for_copies(&self, missing: usize) -> bool {
+        let memory = &self.limits().working_memory;
+        let len = self.reader.announced_len();
+        if len <= memory.max() / HUGE_PARTS {
+            return false;
+        }
+        let is_eventual = self.profile().consistency == Consistency::Eventual
+            || self.reader.word_count() > 0 && self.reader.request().is(0, "with");
+        let copies = if is_eventual { FURTHER_EVENTUAL_COPIES } else { FURTHER_COPIES };
+        // The allocator rounds each copy up.
+        !memory.may_overdraw(missing + copies * (len + len / 8))
     }
 
     /// Frees the transaction and the incomplete request. Their remaining bytes are read and
     /// dropped.
-    fn drop_request(&mut self, reason: &'static str) {
+    pub(crate) fn drop_request(&mut self, reason: &'static str) {
         self.long.release();
         // A short request after MULTI may be EXEC itself, which must end the transaction.
         let is_short = self.transaction.is_open() && self.reader.announced_len() < STEP_BYTES;

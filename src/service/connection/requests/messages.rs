@@ -17,9 +17,7 @@ use nodesync_protocol::{ConnState, NodeRequest};
 
 use super::RequestStatus;
 use crate::connection::Connection;
-use crate::connection::runs::RunQueue;
 use crate::connection::runs::run::{Route, Run};
-use crate::connection::transaction::Transaction;
 use crate::connection::transaction::exec_reply::{ExecReply, QueuedItem};
 
 /// The log does not carry the messages of a longer request or transaction.
@@ -48,52 +46,42 @@ fn encode_messages(items: &mut [QueuedItem], state: &mut ConnState) -> Vec<Vec<u
     encoded
 }
 
-/// True if a run should carry the messages of a request of `len` bytes.
-pub(super) fn carries_messages(
-    len: usize,
-    needs_store: bool,
-    runs: &RunQueue,
-    state: &ConnState,
-) -> bool {
-    let has_scripts = runs.jobs > 0 || runs.iter().any(Run::has_scripts);
-    let may_be_overtaken =
-        has_scripts && state.mixes_scripts() || state.server_info.config.notifies_keyspace();
-    // A message by itself needs no majority.
-    may_be_overtaken
-        && (needs_store || runs.iter().any(Run::needs_majority))
-        && state.overlaps_runs()
-        && len <= CARRIED_BYTES_MAX
-}
-
-/// The encoded messages of the open transaction, if its run carries them.
-pub(super) fn carried_messages(
-    transaction: &mut Transaction,
-    needs_store: bool,
-    runs: &RunQueue,
-    state: &mut ConnState,
-) -> Vec<Vec<u8>> {
-    let mut messages = Vec::new();
-    if !transaction.items().iter().any(QueuedItem::publishes) {
-        return messages;
-    }
-    let len = transaction.queued_len();
-    // A script's messages are sent when the entry is applied, so the entry must carry earlier ones
-    // too.
-    let mut later = transaction.items().iter().skip_while(|item| !item.publishes());
-    let precedes_script = later.any(|item| matches!(item, QueuedItem::Script(..)));
-    if precedes_script && state.node.level.rules().orders_messages
-        || !transaction.is_barrier(state) && carries_messages(len, needs_store, runs, state)
-    {
-        messages = encode_messages(transaction.items_mut(), state);
-    }
-    // The keyspace notification of a later write must not overtake a message.
-    if messages.is_empty() && state.server_info.config.notifies_keyspace() {
-        transaction.set_barrier();
-    }
-    messages
-}
-
 impl Connection {
+    /// True if a run should carry the messages of a request of `len` bytes.
+    pub(super) fn carries_messages(&self, len: usize, needs_store: bool) -> bool {
+        let has_scripts = self.runs.jobs > 0 || self.runs.iter().any(Run::has_scripts);
+        let may_be_overtaken = has_scripts && self.state.mixes_scripts()
+            || self.state.server_info.config.notifies_keyspace();
+        // A message by itself needs no majority.
+        may_be_overtaken
+            && (needs_store || self.runs.iter().any(Run::needs_majority))
+            && self.state.overlaps_runs()
+            && len <= CARRIED_BYTES_MAX
+    }
+
+    /// The encoded messages of the open transaction, if its run carries them.
+    pub(super) fn carried_messages(&mut self, needs_store: bool) -> Vec<Vec<u8>> {
+        let mut messages = Vec::new();
+        if !self.transaction.items().iter().any(QueuedItem::publishes) {
+            return messages;
+        }
+        let len = self.transaction.queued_len();
+        // A script's messages are sent when the entry is applied, so the entry must carry earlier ones
+        // too.
+        let mut later = self.transaction.items().iter().skip_while(|item| !item.publishes());
+        let precedes_script = later.any(|item| matches!(item, QueuedItem::Script(..)));
+        if precedes_script && self.state.node.level.rules().orders_messages
+            || !self.transaction.is_barrier(&self.state) && self.carries_messages(len, needs_store)
+        {
+            messages = encode_messages(self.transaction.items_mut(), &mut self.state);
+        }
+        // The keyspace notification of a later write must not overtake a message.
+        if messages.is_empty() && self.state.server_info.config.notifies_keyspace() {
+            self.transaction.set_barrier();
+        }
+        messages
+    }
+
     /// Lets the run carry the PUBLISH at the front of the input.
     pub(super) fn carry_message(
         &mut self,

@@ -27,7 +27,7 @@ pub mod long_request;
 mod messages;
 mod node_state;
 mod redirect;
-pub mod router;
+mod router;
 mod scripts;
 mod tracking;
 
@@ -127,7 +127,7 @@ impl Connection {
             match self.admit_long_request() {
                 MemoryAdmission::Granted => {}
                 MemoryAdmission::Delayed => return self.begin_wait(Wait::Memory),
-                MemoryAdmission::Refused(_) => return Some(Next::Flush),
+                MemoryAdmission::Refused => return Some(Next::Flush),
             }
         }
         if self.run().is_empty() {
@@ -183,12 +183,11 @@ impl Connection {
             self.consume(len);
             return RequestStatus::Done;
         }
-        if is_mixed && exec::awaits_database(&self.reader, &self.state) {
+        if is_mixed && self.awaits_database() {
             return RequestStatus::NotYet;
         }
         if self.state.node.foreign_slots.is_some()
-            && let Some(moved) =
-                redirect::moved(self.reader.request(), &self.transaction, &self.runs, &self.state)
+            && let Some(moved) = self.moved()
         {
             return self.reply_now(len, None, Ok(moved));
         }

@@ -8,9 +8,8 @@
 use nodesync_base::types::groups::key_slot;
 use nodesync_base::types::{Consistency, Database};
 use nodesync_commands::{Command, InDatabase, Scope};
-use nodesync_protocol::ConnState;
 
-use crate::connection::runs::RunQueue;
+use crate::connection::Connection;
 use crate::connection::runs::run::{Route, stays_out_of_log};
 
 /// Blind writes count as alternating with other commands if at most this many lie between them.
@@ -19,61 +18,45 @@ const ALTERNATION_GAP_MAX: u64 = 256;
 /// The most eventual DBSIZEs of a connection in the log. Each may visit all slots during apply.
 const EVENTUAL_SIZES_MAX: usize = 64;
 
-/// Chooses the routes of a connection's commands. The choice affects only the cost: on every route,
-/// a command sees the effects of the commands before it.
-#[derive(Default)]
-pub(crate) struct Router {
-    /// The number of commands up to the latest blind write that went to another group. `None` if no
-    /// further input was waiting then.
-    forwarded_stamp_end: Option<u64>,
-}
-
 /// The route of one command.
-pub(crate) struct RouteChoice {
+pub(super) struct RouteChoice {
     pub route: Route,
     /// The route that a piggybacking command would take by itself. `None` for other commands.
     pub own_route: Option<Route>,
 }
 
-impl Router {
-    /// Chooses the route of a command, and rewrites the command if that route requires it.
+impl Connection {
+    /// Chooses the route of a command, and rewrites the command if that route requires it. The
+    /// choice affects only the cost: on every route, a command sees the effects of earlier ones.
     ///
     /// `len` is the length of its request, and `mode` the consistency of a WITH prefix.
     #[inline(always)]
-    pub fn choose(
+    pub(super) fn choose_route(
         &self,
         command: &mut Command<'_>,
         mode: Option<Consistency>,
         len: usize,
-        runs: &RunQueue,
-        state: &ConnState,
     ) -> RouteChoice {
+        let Connection { runs, state, .. } = self;
         let consistency = mode.unwrap_or_else(|| state.consistency_of(command));
         let own = match Route::of(command, consistency) {
             // A standby holds no eventual writes. In a replica of Redis the log must refuse the
             // write, unless REPLICAOF NO ONE has come before it.
             Route::Stamp if state.node.is_at_standby || state.node.refuses_writes => Route::Update,
-            Route::Stamp if mode.is_none() && self.is_update(command, len, runs, state) => {
-                Route::Update
-            }
+            Route::Stamp if mode.is_none() && self.is_update(command, len) => Route::Update,
             route => route,
         };
         let piggybacks = matches!(own, Route::ReadLocal | Route::Stamp)
             && (runs.current.writes_end() > 0 || runs.has_others())
             && mode.is_none()
             && !stays_out_of_log(command, len, state)
-            && may_piggyback(len, runs, state)
-            && adapt_to_log(command, runs, state);
+            && self.may_piggyback(len)
+            && self.adapt_to_log(command);
         if piggybacks {
             RouteChoice { route: Route::through_log(state), own_route: Some(own) }
         } else {
             RouteChoice { route: own, own_route: None }
         }
-    }
-
-    /// Notes that the latest blind writes have needed a commit in another Raft group.
-    pub fn note_forwarded_stamp(&mut self, has_more_input: bool, state: &ConnState) {
-        self.forwarded_stamp_end = has_more_input.then_some(state.profile.commands);
     }
 
     /// True if a blind write should go through the log, so that later commands can piggyback on it.
@@ -82,65 +65,58 @@ impl Router {
     /// run of nothing but blind writes keeps its route, because such a run goes to all groups at
     /// once.
     #[inline]
-    fn is_update(
-        &self,
-        command: &Command<'_>,
-        len: usize,
-        runs: &RunQueue,
-        state: &ConnState,
-    ) -> bool {
+    fn is_update(&self, command: &Command<'_>, len: usize) -> bool {
+        let Connection { runs, state, .. } = self;
         let Some(foreign_slots) = &state.node.foreign_slots else { return false };
         let run = &runs.current;
         let blind = if run.route() == Route::Stamp { run.len() as u64 } else { 0 };
         let gap = |end: u64| state.profile.commands.saturating_sub(end + blind);
         let alternates = matches!(self.forwarded_stamp_end.map(gap), Some(1..=ALTERNATION_GAP_MAX));
         let mut is_foreign = false;
-        if alternates && state.overlaps_runs() || may_piggyback(len, runs, state) {
+        if alternates && state.overlaps_runs() || self.may_piggyback(len) {
             command.for_each_key(&mut |key| {
                 is_foreign |= foreign_slots.get(key_slot(Database::split(key).1));
             });
         }
         is_foreign
     }
-}
 
-/// True if an eventual read or blind write may share the commit of an earlier write. The command
-/// must wait for that commit anyway, and on its own route it would also hold up the next write.
-pub(super) fn may_piggyback(len: usize, runs: &RunQueue, state: &ConnState) -> bool {
-    state.overlaps_runs() && runs.may_follow_write(Route::through_log(state), len)
-}
-
-/// Adapts an eventual command so that, in the log, it sees this node's stamped writes that are not
-/// committed yet. False if that is impossible.
-fn adapt_to_log(command: &mut Command<'_>, runs: &RunQueue, state: &ConnState) -> bool {
-    let (database, Command::DbSize(_)) = command.without_database() else {
-        // The log gets those writes only for the keys that a command names.
-        return matches!(command.scope(), Scope::NamedKeys);
-    };
-    let in_flight: usize = runs.iter().map(|run| run.piggybacked.sizes).sum();
-    // With several groups, no single log has the count.
-    let fits = in_flight < EVENTUAL_SIZES_MAX && !state.node.has_groups;
-    if fits {
-        *command = InDatabase::eventual_size(database).into();
+    /// True if an eventual read or blind write may share the commit of an earlier write. The
+    /// command must wait for that commit anyway, and on its own route it would also hold up the
+    /// next write.
+    pub(super) fn may_piggyback(&self, len: usize) -> bool {
+        self.state.overlaps_runs()
+            && self.runs.may_follow_write(Route::through_log(&self.state), len)
     }
-    fits
-}
 
-/// True if a WATCH may go through the log. With several groups, it may only after a write, because
-/// a run of reads may be forwarded as a whole.
-pub(super) fn may_log_watch(
-    mode: Option<Consistency>,
-    len: usize,
-    runs: &RunQueue,
-    state: &ConnState,
-) -> bool {
-    !state.node.has_groups
-        || mode.is_none() && runs.may_follow_write(Route::through_log(state), len)
+    /// Adapts an eventual command so that, in the log, it sees this node's stamped writes that are
+    /// not committed yet. False if that is impossible.
+    fn adapt_to_log(&self, command: &mut Command<'_>) -> bool {
+        let (database, Command::DbSize(_)) = command.without_database() else {
+            // The log gets those writes only for the keys that a command names.
+            return matches!(command.scope(), Scope::NamedKeys);
+        };
+        let in_flight: usize = self.runs.iter().map(|run| run.piggybacked.sizes).sum();
+        // With several groups, no single log has the count.
+        let fits = in_flight < EVENTUAL_SIZES_MAX && !self.state.node.has_groups;
+        if fits {
+            *command = InDatabase::eventual_size(database).into();
+        }
+        fits
+    }
+
+    /// True if a WATCH may go through the log. With several groups, it may only after a write,
+    /// because a run of reads may be forwarded as a whole.
+    pub(super) fn may_log_watch(&self, mode: Option<Consistency>, len: usize) -> bool {
+        !self.state.node.has_groups
+            || mode.is_none() && self.runs.may_follow_write(Route::through_log(&self.state), len)
+    }
 }
 
 #[cfg(test)]
 mod tests {
     use std::sync::Arc;
+    use std::time::Duration;
 
     use nodesync_base::types::NodeId;
     use nodesync_commands::table::Args;
@@ -151,9 +127,9 @@ mod tests {
 
     #[test]
     fn an_eventual_command_piggybacks_only_after_a_logged_write() {
-        let mut state = ConnState::new(1, Arc::new(ServerInfo::new(NodeId(1), "1")));
-        state.set_consistency(Consistency::Eventual);
-        let mut runs = RunQueue::default();
+        let server_info = Arc::new(ServerInfo::new(NodeId(1), "1"));
+        let mut conn = Connection::new(1, server_info, Duration::from_secs(1));
+        conn.state.set_consistency(Consistency::Eventual);
         for (line, route, own_route) in [
             ("GET k", Route::ReadLocal, None),
             ("SET k v", Route::Stamp, None),
@@ -164,14 +140,14 @@ mod tests {
             ("KEYS *", Route::ReadLocal, None),
         ] {
             let (request, spans) = Args::join(&Vec::from_iter(line.split(' '))).unwrap();
-            let call = admit(&state, Args::new(&request, &spans)).ok().unwrap();
+            let call = admit(&conn.state, Args::new(&request, &spans)).ok().unwrap();
             let mut names = Vec::new();
             let mut parsed =
-                read(call.spec, call.args, Database::ZERO, &mut names, true, &state).unwrap();
-            let choice = Router::default().choose(&mut parsed.command, call.mode, 9, &runs, &state);
+                read(call.spec, call.args, Database::ZERO, &mut names, true, &conn.state).unwrap();
+            let choice = conn.choose_route(&mut parsed.command, call.mode, 9);
             assert_eq!((choice.route, choice.own_route), (route, own_route), "{line}");
             if route == Route::Update {
-                assert!(runs.current.push(&parsed, route, 9, &state));
+                assert!(conn.runs.current.push(&parsed, route, 9, &conn.state));
             }
         }
     }

@@ -6,10 +6,9 @@
 use nodesync_base::types::{Consistency, NodeId, Outcome};
 use nodesync_commands::table::Reply;
 use nodesync_protocol::command::CommandSpec;
-use nodesync_protocol::{AuditEvent, Job, JobEnd, JobStep};
+use nodesync_protocol::{AuditEvent, Caller, Job, JobEnd, JobStep};
 
 use super::RequestStatus;
-use super::router::may_piggyback;
 use crate::connection::Connection;
 use crate::connection::replies::WriteResults;
 use crate::connection::runs::run::Route;
@@ -35,9 +34,7 @@ impl Connection {
         let log_route = Route::through_log(&self.state);
         let (route, piggybacked) = match &step {
             _ if !may_be_stale || !step.is_read_only() => (log_route, None),
-            JobStep::Run(call) if may_piggyback(len, &self.runs, &self.state) => {
-                (log_route, Some(call.clone()))
-            }
+            JobStep::Run(call) if self.may_piggyback(len) => (log_route, Some(call.clone())),
             _ => (Route::ReadLocal, None),
         };
         let must_wait = self.run().has_commands() && self.runs.expects_long_replies();
@@ -61,7 +58,23 @@ impl Connection {
     /// The run at position `at` of the queue as a job, even if the run has no script. `None` for a
     /// scan, for a batch that was too long to keep, and while another job has the run's scripts.
     pub(crate) fn job_of(&mut self, at: usize) -> Option<Job> {
-        self.runs.job_of(at, self.long.reserved_bytes(), &self.state)
+        let follows_message = self.runs.iter().take(at).any(|run| run.next_publication().is_some());
+        self.runs.jobs += 1;
+        let caller = Caller::new(&self.state, self.runs.jobs);
+        let run = self.runs.at_mut(at);
+        if run.steps().is_empty() && (run.has_scripts() || run.unanswered().is_empty()) {
+            return None;
+        }
+        let own_message = run.next_publication().filter(|at| *at < run.unanswered_shapes().len());
+        let job = Job::new(run.take_steps(), run.consistency(), caller);
+        Some(Job {
+            is_transaction: run.scripts.watched.is_some(),
+            watched: run.scripts.watched.clone().unwrap_or_default(),
+            tracks_keys: run.scripts.tracks_keys,
+            request_bytes: self.long.reserved_bytes(),
+            publish_barrier: if follows_message { Some(0) } else { own_message },
+            ..job
+        })
     }
 
     /// Writes the replies of a job that has ended. `leader` is the current leader, if known.

@@ -17,7 +17,6 @@ use std::{iter, mem};
 use nodesync_base::types::{Key, KeyState};
 use nodesync_commands::Watch;
 use nodesync_protocol::connection::calls::CallCounter;
-use nodesync_protocol::{Caller, ConnState, Job};
 
 use self::in_flight::Chain;
 use self::reply_sizes::{REPLY_BYTES_MAX, ValueSize, reply_bytes};
@@ -177,28 +176,6 @@ impl RunQueue {
             next = None;
         }
         Some(pending)
-    }
-
-    /// Turns the run at this position into a script job, whose request holds `request_bytes` of
-    /// working memory. `None` if the run has neither scripts nor commands left.
-    pub fn job_of(&mut self, at: usize, request_bytes: usize, state: &ConnState) -> Option<Job> {
-        let follows_message = self.iter().take(at).any(|run| run.next_publication().is_some());
-        self.jobs += 1;
-        let caller = Caller::new(state, self.jobs);
-        let run = self.at_mut(at);
-        if run.steps().is_empty() && (run.has_scripts() || run.unanswered().is_empty()) {
-            return None;
-        }
-        let own_message = run.next_publication().filter(|at| *at < run.unanswered_shapes().len());
-        let job = Job::new(run.take_steps(), run.consistency(), caller);
-        Some(Job {
-            is_transaction: run.scripts.watched.is_some(),
-            watched: run.scripts.watched.clone().unwrap_or_default(),
-            tracks_keys: run.scripts.tracks_keys,
-            request_bytes,
-            publish_barrier: if follows_message { Some(0) } else { own_message },
-            ..job
-        })
     }
 
     /// True if the replies in flight may be so long that the next request must wait for them.
