@@ -71,13 +71,13 @@ impl Hold {
             Hold::Refused(rejected) => rejected.into(),
         };
         view.end_wait();
+        // Such a run may have been sent early, and has registered its written keys then.
+        if matches!(conn.run().kind(), RunKind::Write | RunKind::Script) {
+            conn.end_tracked_writes(view);
+        }
         match conn.run().kind() {
-            RunKind::Write | RunKind::Script => {
-                conn.end_tracked_writes(view);
-                conn.finish_write(Err(why), None);
-            }
             RunKind::Stamp => conn.finish_stamp(Err(why), None),
-            RunKind::Read | RunKind::LocalRead => conn.finish_write(Err(why), None),
+            _ => conn.finish_write(Err(why), None),
         }
         conn.note_time(view);
         Some(Next::Flush)

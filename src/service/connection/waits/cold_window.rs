@@ -48,15 +48,8 @@ impl ColdWindow {
         if let Some(mut reply) = self.reply.take() {
             let store = view.store();
             let (bytes, timeout) = (reply.load_bytes(), conn.request_timeout);
-            let place = &mut conn.memory_place;
-            let reserved = match conn.cold_replies.memory.poll(
-                store,
-                bytes,
-                now,
-                timeout,
-                place,
-                &view.waker(),
-            ) {
+            let (memory, place) = (&mut conn.cold_replies.memory, &mut conn.memory_place);
+            let reserved = match memory.poll(store, bytes, now, timeout, place, &view.waker()) {
                 LoadAdmission::Granted(reserved) => reserved,
                 LoadAdmission::Waiting(until) => {
                     self.reply = Some(reply);
@@ -102,15 +95,12 @@ impl ColdWindow {
             *repair = RepairWait::default();
         }
         if repair.goes_on(now) {
-            return self.pause(reply, now + RepairWait::PAUSE);
+            self.retry_at = now + RepairWait::PAUSE;
+        } else {
+            reply.end_repair_wait();
+            self.retry_at = now;
         }
-        reply.end_repair_wait();
-        self.pause(reply, now)
-    }
-
-    fn pause(&mut self, reply: Box<ColdReply>, until: Now) -> Option<Next> {
         self.reply = Some(reply);
-        self.retry_at = until;
         self.writing = None;
         None
     }

@@ -52,9 +52,10 @@ use self::rdb::RdbTransfer;
 use self::reading::ReadWait;
 use self::scripting::JobWait;
 use self::searching::SearchWait;
-use self::writing::{StampWait, WriteWait};
+use self::writing::WriteWait;
 use super::runs::phase::{Phase, SentAs};
 use super::{Connection, Next};
+use crate::chunks::StampChunks;
 use crate::completion::ClientAnswer;
 use crate::forwarding::forwarded::ForwardedRequest;
 use crate::node_view::{NodeView, RunKind, Signal};
@@ -84,7 +85,8 @@ pub(crate) enum Wait {
     HeldWrite(Bytes),
     Read(ReadWait),
     Write(WriteWait),
-    Stamp(StampWait),
+    /// A run of eventual writes is stamped chunk by chunk.
+    Stamp(StampChunks),
     Job(JobWait),
 
     /// This request is answered, or begins one of the next waits, once the node admits it.
@@ -128,7 +130,9 @@ impl Wait {
             }
             Wait::Read(read) => read.poll(conn, view),
             Wait::Write(write) => write.poll(conn, view),
-            Wait::Stamp(stamp) => stamp.poll(),
+            Wait::Stamp(chunks) => {
+                Some(Next::Ask(Request::Stamp(chunks.send().expect("the last chunk ends the run"))))
+            }
             Wait::Job(job) => job.poll(conn, view),
             Wait::NodeRequest(_) => self.begin_node_request(conn, view),
             Wait::Level => admission::await_level(conn, view),
@@ -158,13 +162,15 @@ impl Wait {
         match self {
             Wait::Read(read) => read.take(conn, view, answer),
             Wait::Write(write) => write.take(conn, view, answer),
-            Wait::Stamp(stamp) => stamp.take(conn, view, &answer),
+            Wait::Stamp(chunks) => writing::take_stamps(conn, view, chunks, &answer),
             Wait::Job(job) => job.take(conn, view, answer),
             Wait::Level => admission::take_level(conn, view, &answer),
             Wait::Pop(pop) => pop.take(conn, view, answer),
             Wait::Search(search) => search.take(conn, view, answer),
-            Wait::Rdb(_) => RdbTransfer::take(conn, view, &answer),
-            Wait::Psync(replica) => replica.take(conn, view, &answer),
+            // After its ReadIndex, a copy has every write that was acknowledged before the command.
+            Wait::Rdb(_) | Wait::Psync(_) if matches!(answer, ClientAnswer::MayRead) => None,
+            Wait::Rdb(_) => conn.reply(view, Reply::Unserved(answer.unserved())),
+            Wait::Psync(replica) => replica.refuse(conn, view, &answer.unserved().to_string()),
             Wait::Exchange(exchange) => exchange.take(conn, view, answer),
             _ => unreachable!("this wait has made no request"),
         }
@@ -175,8 +181,7 @@ impl Wait {
     fn begin_run(&mut self, conn: &mut Connection, view: &impl NodeView) -> Option<Next> {
         let mut read = match conn.run().kind() {
             RunKind::Write => {
-                let keep = conn.repeats_keys();
-                let batch = conn.runs.current.take_batch(keep);
+                let batch = conn.runs.current.take_batch(conn.repeats_keys());
                 return self.begin_write(conn, view, batch);
             }
             _ if let Some(hold) = admission::hold_of_run(conn, view, &[]) => {
@@ -184,14 +189,8 @@ impl Wait {
             }
             RunKind::Read => ReadWait::Strong,
             RunKind::LocalRead => ReadWait::Local,
-            RunKind::Stamp => {
-                *self = Wait::Stamp(StampWait::new(conn, view));
-                return None;
-            }
-            RunKind::Script => {
-                *self = Wait::Job(JobWait::default());
-                return None;
-            }
+            RunKind::Stamp => return writing::begin_stamps(conn, view),
+            RunKind::Script => return conn.begin_wait(Wait::Job(JobWait::default())),
         };
         let next = read.poll(conn, view);
         *self = Wait::Read(read);
@@ -218,7 +217,7 @@ impl Wait {
     #[inline]
     pub fn own_bytes(&self) -> usize {
         match self {
-            Wait::Stamp(stamp) => stamp.own_bytes(),
+            Wait::Stamp(chunks) => chunks.own_bytes(),
             Wait::Pop(pop) => pop.own_bytes(),
             _ => 0,
         }
@@ -278,8 +277,8 @@ impl Connection {
             return self.begin_wait(Wait::ColdWindow(Box::new(ColdWindow::new(reply))));
         }
         let Some(id) = self.responder.writer.awaited_remote() else { return Some(Next::Flush) };
-        self.wait = Wait::Exchange(Exchange::Window);
-        Some(Next::Ask(Request::Forwarded(ForwardedRequest::Window(id, self.profile().protocol))))
+        let window = ForwardedRequest::Window(id, self.profile().protocol);
+        self.exchange(Exchange::Window, Request::Forwarded(window))
     }
 
     /// Returns `wait`, or a flush if the client has yet to get earlier replies.
@@ -340,6 +339,13 @@ impl Connection {
     /// error.
     fn must_rediscover(&self, view: &impl NodeView, unserved: Unserved) -> bool {
         unserved == Rejected::NoQuorum.into() && view.must_rediscover(self.profile())
+    }
+
+    /// Ends a run that is not served. The reason becomes the reply to each command.
+    fn fail_run(&mut self, view: &impl NodeView, why: Unserved) -> Option<Next> {
+        self.note_unserved(view, why);
+        self.finish_write(Err(why), None);
+        self.done(view)
     }
 
     /// Does the bookkeeping for a run that is not served.

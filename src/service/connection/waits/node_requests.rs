@@ -62,148 +62,144 @@ impl Wait {
             NodeRequest::Pop { pop, timeout, is_strong } => {
                 Wait::Pop(Box::new(PopWait::new(pop, view.now(), timeout, is_strong)))
             }
-            NodeRequest::Changes { .. } => return self.begin_changes(conn, view, request),
-            NodeRequest::Rdb(content) => {
-                return self.after_read(Wait::Rdb(RdbTransfer::new(content)));
+            // The call may block, so the client gets its earlier replies first.
+            NodeRequest::Changes { cluster: Some(_), .. }
+                if conn.responder.writer.new_len() > 0 =>
+            {
+                return conn.hold_request(request, view.now());
             }
-            NodeRequest::Psync(psync) => {
-                return self.after_read(Wait::Psync(PsyncWait::new(*psync)));
+            NodeRequest::Changes {
+                database,
+                since,
+                cluster,
+                pattern,
+                in_commands,
+                count,
+                block_ms,
+            } => {
+                let deadline =
+                    view.now() + Duration::from_millis(block_ms).min(conn.request_timeout);
+                if let Some(since) = cluster {
+                    let query =
+                        ChangesQuery { database, pattern, in_commands, count: count as u32 };
+                    let forwarded = ListenRequest::Changes { since, query, until: deadline };
+                    return conn.exchange(Exchange::FollowCluster, ask_groups(forwarded));
+                }
+                let pattern = pattern.map(|pattern| Glob::new(&pattern));
+                let cursor = ChangesCursor {
+                    database,
+                    since,
+                    count,
+                    pattern,
+                    in_commands,
+                    deadline,
+                    group: None,
+                };
+                Wait::Event(AwaitedEvent::Change(Box::new(cursor)))
             }
-            NodeRequest::Save { waits, .. } => match view.answer(conn.profile(), &request) {
-                Reply::Integer(number) => Wait::Event(AwaitedEvent::Save(number, waits)),
-                error => return conn.reply(view, error),
+            request => return conn.submit_node_request(view, request),
+        };
+        None
+    }
+}
+
+impl Connection {
+    /// Begins a request whose first step is to ask the node or the shell.
+    fn submit_node_request(&mut self, view: &impl NodeView, request: NodeRequest) -> Option<Next> {
+        match request {
+            NodeRequest::Rdb(content) => self.after_read(Wait::Rdb(RdbTransfer::new(content))),
+            NodeRequest::Psync(psync) => self.after_read(Wait::Psync(PsyncWait::new(*psync))),
+            NodeRequest::Save { waits, .. } => match view.answer(self.profile(), &request) {
+                Reply::Integer(number) => {
+                    self.begin_wait(Wait::Event(AwaitedEvent::Save(number, waits)))
+                }
+                error => self.reply(view, error),
             },
             NodeRequest::ChangeUsers(commands) | NodeRequest::Follow(commands) => {
-                return self.exchange(Exchange::Administer, Request::Write(commands));
+                self.exchange(Exchange::Administer, Request::Write(commands))
             }
             NodeRequest::AclFile { saves } => {
                 let purpose = if saves { Exchange::SaveUsers } else { Exchange::Administer };
-                return match view.answer(conn.profile(), &request) {
+                match view.answer(self.profile(), &request) {
                     Reply::Bulk(commands) => {
                         self.exchange(purpose, Request::Write(commands.to_vec().into()))
                     }
-                    error => conn.reply(view, error),
-                };
+                    error => self.reply(view, error),
+                }
             }
             NodeRequest::ChangePolicy { command, others } => {
-                configure(conn, view, &others.before);
-                return self.exchange(Exchange::ChangePolicy(others), Request::Write(command));
+                configure(self, view, &others.before);
+                self.exchange(Exchange::ChangePolicy(others), Request::Write(command))
             }
             NodeRequest::MoveSlots(_) if !has_groups(view) => {
-                return conn.reply(view, Reply::error(ONE_GROUP));
+                self.reply(view, Reply::error(ONE_GROUP))
             }
             NodeRequest::MoveSlots(step) => {
                 let forwarded = ForwardedRequest::Write(RoutedCommand::decode_all(&step));
-                return self.exchange(Exchange::Administer, Request::Forwarded(forwarded));
+                self.exchange(Exchange::Administer, Request::Forwarded(forwarded))
             }
             NodeRequest::Sentinel(asked) if asked.chooses_node() => {
-                return await_master(conn, view, request);
+                await_master(self, view, request)
             }
-            request => return self.answer(conn, view, request),
-        };
-        None
+            NodeRequest::Listen(listening, reply) => {
+                // A client that has stopped listening would take a late message for a reply.
+                view.listen(&listening, &mut |push| _ = self.push(push));
+                if listening.begins && has_groups(view) && keyspace_topics(&listening).is_some() {
+                    let forwarded = ListenRequest::Notifications(reply);
+                    return self.exchange(Exchange::AskGroups, ask_groups(forwarded));
+                }
+                self.finish_ask(reply);
+                None
+            }
+            request => self.answer(view, request),
+        }
     }
 
     /// Answers a request at once, unless it concerns the other groups too.
-    fn answer(
-        &mut self,
-        conn: &mut Connection,
-        view: &impl NodeView,
-        request: NodeRequest,
-    ) -> Option<Next> {
-        if let NodeRequest::Listen(listening, reply) = request {
-            // A client that has stopped listening would take a late message for a reply.
-            view.listen(&listening, &mut |push| _ = conn.push(push));
-            if listening.begins && has_groups(view) && keyspace_topics(&listening).is_some() {
-                let forwarded = ListenRequest::Notifications(reply);
-                return self.exchange(Exchange::AskGroups, ask_groups(forwarded));
-            }
-            conn.finish_ask(reply);
-            return None;
-        }
-        if let Some(forwarded) = for_all_groups(conn, view, &request) {
+    fn answer(&mut self, view: &impl NodeView, request: NodeRequest) -> Option<Next> {
+        if let Some(forwarded) = self.for_all_groups(view, &request) {
             return self.exchange(Exchange::AskGroups, ask_groups(forwarded));
         }
-        let reply = view.answer(conn.profile(), &request);
+        let reply = view.answer(self.profile(), &request);
         if reply == Reply::OK
             && let NodeRequest::Track(tracking) = request
         {
-            conn.state.set_tracking(tracking);
+            self.state.set_tracking(tracking);
         }
-        conn.finish_ask(reply);
+        self.finish_ask(reply);
         if view.has_closed_itself() {
-            conn.state.close();
+            self.state.close();
         }
-        conn.done(view)
+        self.done(view)
     }
 
-    /// Begins CHANGES, which reads the feed of this group, or with CLUSTER those of all groups.
-    fn begin_changes(
-        &mut self,
-        conn: &mut Connection,
-        view: &impl NodeView,
-        asked: NodeRequest,
-    ) -> Option<Next> {
-        // The call may block, so the client gets its earlier replies first.
-        if matches!(asked, NodeRequest::Changes { cluster: Some(_), .. })
-            && conn.responder.writer.new_len() > 0
-        {
-            return conn.hold_request(asked, view.now());
+    /// The request to all groups that PUBSUB needs, or CONFIG SET of `notify-keyspace-events`.
+    /// CONFIG SET takes effect in this function, and only its reply waits. `None` for other
+    /// commands.
+    fn for_all_groups(&self, view: &impl NodeView, request: &NodeRequest) -> Option<ListenRequest> {
+        // A slot-aware client asks each node itself.
+        if !has_groups(view) || self.profile().is_slot_aware() {
+            return None;
         }
-        let NodeRequest::Changes {
-            database,
-            since,
-            cluster,
-            pattern,
-            in_commands,
-            count,
-            block_ms,
-        } = asked
-        else {
-            unreachable!("the caller has matched it");
-        };
-        let deadline = view.now() + Duration::from_millis(block_ms).min(conn.request_timeout);
-        if let Some(since) = cluster {
-            let query = ChangesQuery { database, pattern, in_commands, count: count as u32 };
-            let forwarded = ListenRequest::Changes { since, query, until: deadline };
-            return self.exchange(Exchange::FollowCluster, ask_groups(forwarded));
+        match request {
+            NodeRequest::Configure(changes)
+                if changes.iter().any(|(name, _)| *name == "notify-keyspace-events") =>
+            {
+                Some(ListenRequest::Notifications(view.answer(self.profile(), request)))
+            }
+            request => SubscribersQuery::of(request).map(ListenRequest::Subscribers),
         }
-        let pattern = pattern.map(|pattern| Glob::new(&pattern));
-        let cursor =
-            ChangesCursor { database, since, count, pattern, in_commands, deadline, group: None };
-        *self = Wait::Event(AwaitedEvent::Change(Box::new(cursor)));
-        None
     }
 
     /// Begins a wait whose first request is a ReadIndex.
     fn after_read(&mut self, wait: Wait) -> Option<Next> {
-        *self = wait;
+        self.wait = wait;
         Some(Next::Ask(Request::Read))
     }
 
-    fn exchange(&mut self, exchange: Exchange, request: Request) -> Option<Next> {
-        *self = Wait::Exchange(exchange);
+    /// Begins the wait for one request to the shell.
+    pub(super) fn exchange(&mut self, purpose: Exchange, request: Request) -> Option<Next> {
+        self.wait = Wait::Exchange(purpose);
         Some(Next::Ask(request))
-    }
-}
-
-/// The request to all groups that PUBSUB needs, or CONFIG SET of `notify-keyspace-events`. CONFIG
-/// SET takes effect in this function, and only its reply waits. `None` for other commands.
-fn for_all_groups(
-    conn: &Connection,
-    view: &impl NodeView,
-    request: &NodeRequest,
-) -> Option<ListenRequest> {
-    // A slot-aware client asks each node itself.
-    if !has_groups(view) || conn.profile().is_slot_aware() {
-        return None;
-    }
-    match request {
-        NodeRequest::Configure(changes)
-            if changes.iter().any(|(name, _)| *name == "notify-keyspace-events") =>
-        {
-            Some(ListenRequest::Notifications(view.answer(conn.profile(), request)))
-        }
-        request => SubscribersQuery::of(request).map(ListenRequest::Subscribers),
     }
 }

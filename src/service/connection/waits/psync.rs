@@ -20,7 +20,6 @@ use nodesync_protocol::{NodeRequest, RdbContent, Renames, Reply};
 
 use super::Wait;
 use super::rdb::{LOOK_INTERVAL, must_end};
-use crate::completion::ClientAnswer;
 use crate::connection::{Connection, Next};
 use crate::feed::{Checkpoint, HistoryId, RedisReplicas, ReplicaStream};
 use crate::node_view::{NodeView, Signal};
@@ -72,20 +71,6 @@ impl PsyncWait {
         Box::new(PsyncWait { asked, handshake: Handshake::New, sent_at: Now::default() })
     }
 
-    /// Takes the ReadIndex, after which the node has every write that was acknowledged before
-    /// PSYNC.
-    pub fn take(
-        &self,
-        conn: &mut Connection,
-        view: &impl NodeView,
-        answer: &ClientAnswer<'_>,
-    ) -> Option<Next> {
-        match answer {
-            ClientAnswer::MayRead => None,
-            answer => self.refuse(conn, view, &answer.unserved().to_string()),
-        }
-    }
-
     /// Sends the next part of the handshake, the copy or the stream.
     pub fn poll(&mut self, conn: &mut Connection, view: &impl NodeView) -> Option<Next> {
         let is_following = view.store().following.is_following();
@@ -129,7 +114,13 @@ impl PsyncWait {
         if history.is_some() { conn.disconnect() } else { self.refuse(conn, view, reason) }
     }
 
-    fn refuse(&self, conn: &mut Connection, view: &impl NodeView, reason: &str) -> Option<Next> {
+    /// Answers the replica with an error.
+    pub fn refuse(
+        &self,
+        conn: &mut Connection,
+        view: &impl NodeView,
+        reason: &str,
+    ) -> Option<Next> {
         // After NOMASTERLINK a replica logs the text, and tries again a second later. After any
         // other code it falls back to SYNC, and then connects again at once (`syncWithMaster` in
         // Redis).

@@ -9,7 +9,6 @@ use std::time::Duration;
 use nodesync_base::types::Rejected;
 use nodesync_protocol::{NodeRequest, RdbContent, Reply};
 
-use crate::completion::ClientAnswer;
 use crate::connection::{Connection, Next};
 use crate::node_view::NodeView;
 
@@ -29,18 +28,6 @@ pub(crate) struct RdbTransfer {
 impl RdbTransfer {
     pub fn new(content: RdbContent) -> RdbTransfer {
         RdbTransfer { content, has_begun: false }
-    }
-
-    /// Takes the ReadIndex, after which the node has every write that was acknowledged before SYNC.
-    pub fn take(
-        conn: &mut Connection,
-        view: &impl NodeView,
-        answer: &ClientAnswer<'_>,
-    ) -> Option<Next> {
-        match answer {
-            ClientAnswer::MayRead => None,
-            answer => conn.reply(view, Reply::Unserved(answer.unserved())),
-        }
     }
 
     /// Sends the next piece, if it is ready.

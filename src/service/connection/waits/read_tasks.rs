@@ -16,7 +16,7 @@ use nodesync_store::{ReadPosition, ReaderJob, RunningRead, Store, View};
 
 use crate::cold::write_loads::RepairWait;
 use crate::connection::runs::run::Run;
-use crate::node_view::NodeView;
+use crate::node_view::{NodeView, RunKind};
 
 /// The most later reads that are checked for an early start.
 const AHEAD_READS_MAX: usize = 256;
@@ -73,12 +73,12 @@ impl ReadTasks {
         &mut self,
         run: &Run,
         view: &impl NodeView,
-        is_local: bool,
+
         position: ReadPosition<'_>,
         may_wait: bool,
     ) -> Result<Vec<ReaderJob>, Shortage> {
         let store = view.store();
-        let records = store.view(is_local, view.clock());
+        let records = store.view(run.kind() == RunKind::LocalRead, view.clock());
         let mut jobs = Vec::new();
         let mut reads = run.reads();
         let Some(first) = reads.next() else { return Ok(jobs) };

@@ -30,10 +30,10 @@ pub(crate) enum ReadWait {
     /// The reads may meet an overdue key, and need a tick.
     Tick,
     /// The first read waits until other requests have freed memory. Its ReadIndex stays valid.
-    Memory { shortage: Shortage, is_local: bool, until: Now },
+    Memory { shortage: Shortage, until: Now },
     /// Reader threads work on the next reads. Or the first read has met a damaged block, and waits
     /// for its repair until `retry_at`.
-    Readers { is_local: bool, retry_at: Option<Now> },
+    Readers { retry_at: Option<Now> },
     /// KEYS or SCAN walks through the store, and yields to other clients between its turns.
     Walk(Box<RunningWalk>),
 }
@@ -41,7 +41,7 @@ pub(crate) enum ReadWait {
 /// A walk through the store, with the store's revisions at its start.
 pub(crate) struct RunningWalk {
     walk: Walk,
-    is_local: bool,
+
     layout_revision: u64,
     copy_revision: u64,
     /// The deadline of the wait for working memory, if an earlier attempt has lacked memory.
@@ -55,7 +55,7 @@ impl ReadWait {
         match self {
             ReadWait::Local => {
                 view.count(RunKind::LocalRead);
-                self.execute(conn, view, true, true).unwrap_or_else(|| forward(conn, view, true))
+                self.execute(conn, view, true).unwrap_or_else(|| forward(conn, view, true))
             }
             // One ReadIndex serves the whole run: all its reads had arrived before the request.
             ReadWait::Strong if conn.has_read_index => self.take(conn, view, ClientAnswer::MayRead),
@@ -67,29 +67,27 @@ impl ReadWait {
                 Some(Next::Ask(Request::Read))
             }
             ReadWait::Tick => Some(Next::Ask(Request::ReadAfterTick)),
-            &mut ReadWait::Memory { shortage, is_local, until } => {
-                self.await_memory(conn, view, shortage, is_local, until)
+            &mut ReadWait::Memory { shortage, until } => {
+                self.await_memory(conn, view, shortage, until)
             }
             ReadWait::Walk(running) => match running.advance(conn, view) {
                 Ok(next) => next,
                 Err((shortage, until)) => {
-                    *self = ReadWait::Memory { shortage, is_local: running.is_local, until };
+                    *self = ReadWait::Memory { shortage, until };
                     queue_for_memory(conn, view, shortage);
                     Some(Next::Yield)
                 }
             },
-            ReadWait::Readers { retry_at: Some(at), .. } if view.now() < *at => {
-                conn.sleep_until(*at)
-            }
+            ReadWait::Readers { retry_at: Some(at) } if view.now() < *at => conn.sleep_until(*at),
             ReadWait::Readers { .. }
                 if conn.read_tasks.as_ref().is_some_and(|tasks| !tasks.is_ready()) =>
             {
                 await_readers(conn, view)
             }
-            &mut ReadWait::Readers { is_local, .. } => {
+            ReadWait::Readers { .. } => {
                 let may_wait =
                     conn.read_tasks.as_ref().is_none_or(|tasks| tasks.may_wait(view.now()));
-                self.execute(conn, view, is_local, may_wait).unwrap_or_else(|| restart(conn))
+                self.execute(conn, view, may_wait).unwrap_or_else(|| restart(conn))
             }
         }
     }
@@ -111,14 +109,11 @@ impl ReadWait {
             }
             ClientAnswer::MayRead => {
                 conn.has_read_index = true;
-                return self.execute(conn, view, false, true).unwrap_or_else(|| restart(conn));
+                return self.execute(conn, view, true).unwrap_or_else(|| restart(conn));
             }
             // The outcomes may cover only the first reads. The others become the rest of the run.
             ClientAnswer::Outcomes(outcomes, _) => conn.finish_reads(outcomes),
-            answer => {
-                conn.note_unserved(view, answer.unserved());
-                conn.finish_write(Err(answer.unserved()), None);
-            }
+            answer => return conn.fail_run(view, answer.unserved()),
         }
         conn.done(view)
     }
@@ -129,10 +124,11 @@ impl ReadWait {
         &mut self,
         conn: &mut Connection,
         view: &impl NodeView,
-        is_local: bool,
+
         may_wait: bool,
     ) -> Option<Option<Next>> {
         let store = view.store();
+        let is_local = conn.run().kind() == RunKind::LocalRead;
         // Hold the layout, so that no slot leaves while the reads run.
         let layout = store.groups.hold_layout();
         if layout.as_ref().is_some_and(|layout| !serves_all(layout, &encoded(conn))) {
@@ -149,7 +145,6 @@ impl ReadWait {
         if let Some(walk) = walk {
             *self = ReadWait::Walk(Box::new(RunningWalk {
                 walk,
-                is_local,
                 layout_revision: view.store().layout_revision(),
                 copy_revision,
                 memory_until: None,
@@ -168,11 +163,11 @@ impl ReadWait {
         let next = match pass.run(conn, view) {
             PassEnd::Done { work: ..CHUNK_WORK_MAX } => None,
             PassEnd::Done { .. } => Some(Next::Yield),
-            PassEnd::NeedsMemory(shortage) => self.lack_memory(conn, view, shortage, is_local),
+            PassEnd::NeedsMemory(shortage) => self.lack_memory(conn, view, shortage),
             PassEnd::NeedsReader => {
                 let position =
                     ReadPosition { layout: layout.as_deref(), obeys_locks: locks.is_some() };
-                let (next, jobs) = self.begin_tasks(conn, view, is_local, position, may_wait);
+                let (next, jobs) = self.begin_tasks(conn, view, position, may_wait);
                 // A job takes these locks itself, and runs on this thread if the node has no reader
                 // threads.
                 drop((locks, layout));
@@ -193,14 +188,13 @@ impl ReadWait {
         conn: &mut Connection,
         view: &impl NodeView,
         shortage: Shortage,
-        is_local: bool,
     ) -> Option<Next> {
         let until = view.now() + conn.request_timeout;
         let until = conn
             .read_tasks
             .as_mut()
             .map_or(until, |tasks| *tasks.memory_until.get_or_insert(until));
-        *self = ReadWait::Memory { shortage, is_local, until };
+        *self = ReadWait::Memory { shortage, until };
         queue_for_memory(conn, view, shortage);
         Some(Next::Yield)
     }
@@ -212,7 +206,7 @@ impl ReadWait {
         &mut self,
         conn: &mut Connection,
         view: &impl NodeView,
-        is_local: bool,
+
         position: ReadPosition<'_>,
         may_wait: bool,
     ) -> (Option<Next>, Vec<ReaderJob>) {
@@ -220,14 +214,12 @@ impl ReadWait {
         let pause = tasks.take_pause();
         let mut jobs = Vec::new();
         if pause.is_none() {
-            match tasks.begin(&conn.runs.current, view, is_local, position, may_wait) {
+            match tasks.begin(&conn.runs.current, view, position, may_wait) {
                 Ok(begun) => jobs = begun,
-                Err(shortage) => {
-                    return (self.lack_memory(conn, view, shortage, is_local), jobs);
-                }
+                Err(shortage) => return (self.lack_memory(conn, view, shortage), jobs),
             }
         }
-        *self = ReadWait::Readers { is_local, retry_at: pause.map(|pause| view.now() + pause) };
+        *self = ReadWait::Readers { retry_at: pause.map(|pause| view.now() + pause) };
         (None, jobs)
     }
 
@@ -238,7 +230,7 @@ impl ReadWait {
         conn: &mut Connection,
         view: &impl NodeView,
         shortage: Shortage,
-        is_local: bool,
+
         until: Now,
     ) -> Option<Next> {
         // The last attempt may use the whole budget. If clients that do not read hold the rest,
@@ -253,7 +245,7 @@ impl ReadWait {
         }
         view.end_wait();
         let unanswered = conn.run().unanswered().len();
-        let next = self.execute(conn, view, is_local, may_wait);
+        let next = self.execute(conn, view, may_wait);
         if let ReadWait::Walk(running) = self {
             // Only the end of a walk shows whether its reply fits, so the walk keeps its place in
             // the queue and its deadline.
@@ -289,9 +281,7 @@ fn await_readers(conn: &mut Connection, view: &impl NodeView) -> Option<Next> {
         return Some(Next::Wait(until));
     }
     conn.read_tasks = None;
-    conn.note_unserved(view, Rejected::Busy.into());
-    conn.finish_write(Err(Rejected::Busy.into()), None);
-    conn.done(view)
+    conn.fail_run(view, Rejected::Busy.into())
 }
 
 impl RunningWalk {

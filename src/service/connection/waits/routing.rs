@@ -6,25 +6,20 @@
 use bytes::Bytes;
 use nodesync_store::Store;
 
+use super::writing::WriteWait;
 use crate::connection::Connection;
 use crate::forwarding::forwarded::{ForwardedRequest, RoutedCommand};
 use crate::shell::Request;
 
-/// Returns the request itself, or its forwarded form. `commands_done` is set if the request's
-/// outcomes become the replies of the oldest run: it is the number of the run's outcomes before
-/// them.
-pub(crate) fn route(
-    conn: &mut Connection,
-    store: &Store,
-    request: Request,
-    commands_done: Option<usize>,
-) -> Request {
-    let forwarded = match request {
+/// Returns the request itself, or its forwarded form.
+pub(crate) fn route(conn: &mut Connection, store: &Store, request: Request) -> Request {
+    let mut forwarded = match request {
         Request::Write(batch) => {
             let Some(mut commands) = unless_served(store, &batch) else {
                 return Request::Write(batch);
             };
-            if let Some(done) = commands_done {
+            // The outcomes of a first attempt become replies, which the other group may encode.
+            if let Some(done) = conn.first_attempt().map(WriteWait::commands_done) {
                 RoutedCommand::set_renderings(&mut commands, conn.renderings().skip(done));
             }
             ForwardedRequest::Write(commands)
@@ -37,18 +32,16 @@ pub(crate) fn route(
     };
     // This node hears of no change in another group, so it could not invalidate the keys.
     conn.forbid_caching();
-    Request::Forwarded(forwarded)
-}
-
-/// Marks the *piggybacked* commands of a forwarded write: eventual commands that go through the log
-/// only because they follow a logged write.
-pub(crate) fn with_piggybacked(conn: &mut Connection, request: Request) -> Request {
-    let Request::Forwarded(mut request) = request else { return request };
-    let positions = conn.note_forwarded();
-    if !positions.is_empty() {
-        request = ForwardedRequest::Piggybacked(Box::new(request), positions);
+    // The run's later reads must be newer than its effects in another group.
+    conn.has_read_index = false;
+    // *Piggybacked* commands are eventual, and go through the log only because they follow a write.
+    if matches!(conn.first_attempt(), Some(WriteWait::Whole(_))) {
+        let positions = conn.note_forwarded();
+        if !positions.is_empty() {
+            forwarded = ForwardedRequest::Piggybacked(Box::new(forwarded), positions);
+        }
     }
-    Request::Forwarded(request)
+    Request::Forwarded(forwarded)
 }
 
 /// Decodes a batch that must be forwarded. `None` if this group serves all of its commands.

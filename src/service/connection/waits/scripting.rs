@@ -51,9 +51,7 @@ impl JobWait {
         answer: ClientAnswer<'_>,
     ) -> Option<Next> {
         let ClientAnswer::Job(end) = answer else {
-            conn.note_unserved(view, answer.unserved());
-            conn.finish_write(Err(answer.unserved()), view.leader());
-            return conn.done(view);
+            return conn.fail_run(view, answer.unserved());
         };
         let end = match *end {
             // Another group cannot resolve a reference to a WATCH. The run has the key states by

@@ -39,23 +39,11 @@ impl Connection {
         // from the writes of other clients.
         let is_alone = self.own_changes.is_some() || self.profile().cancels_on_close;
         let count = if is_alone { WHOLE_ENTRY } else { self.expected_outcomes(&request) };
-        let first_attempt = match &self.wait {
-            Wait::Write(write) if self.retry.is_none() => Some(write),
-            _ => None,
-        };
-        let is_whole_write = matches!(first_attempt, Some(WriteWait::Whole(_)));
-        if has_groups(view)
-            // Such a write is never forwarded. If a slot has just left, the log sends the write
-            // back.
-            && !self.has_pending_states()
-        {
-            let commands_done = first_attempt.map(WriteWait::commands_done);
-            request = routing::route(self, store, request, commands_done);
-            if is_whole_write {
-                request = routing::with_piggybacked(self, request);
-            }
-            // The run's later reads must be newer than its effects in another group.
-            self.has_read_index &= !matches!(request, Request::Forwarded(_));
+        let is_whole_write = matches!(self.first_attempt(), Some(WriteWait::Whole(_)));
+        // A write with pending states is never forwarded. If a slot has just left, the log sends
+        // the write back.
+        if has_groups(view) && !self.has_pending_states() {
+            request = routing::route(self, store, request);
         }
         let has_withheld = self.loads.as_ref().is_some_and(|loads| loads.has_withheld());
         // Later runs can follow only a request that stands for its whole run.
@@ -66,6 +54,15 @@ impl Connection {
         };
         self.runs.note_sent(0, way, count, false);
         Some(request)
+    }
+
+    /// The wait of a run with a write, unless some of its commands are being retried.
+    #[inline]
+    pub(super) fn first_attempt(&self) -> Option<&WriteWait> {
+        match &self.wait {
+            Wait::Write(write) if self.retry.is_none() => Some(write),
+            _ => None,
+        }
     }
 
     /// The number of outcomes that the answer to this request has for the client.

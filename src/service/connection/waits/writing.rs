@@ -1,7 +1,7 @@
 //! Takes a run (a batch of commands) that writes to its replies, in one of two ways.
 //!
 //! - [`WriteWait`]: the run goes through the Raft log. A slow run goes in chunks, one entry each.
-//! - [`StampWait`]: the run has only eventual writes, which a node *stamps* with versions. They
+//! - [`Wait::Stamp`]: the run has only eventual writes, which a node *stamps* with versions. They
 //!   *drain* into the log later.
 
 use bytes::Bytes;
@@ -10,7 +10,7 @@ use nodesync_store::AppliedSizes;
 
 use super::retrying::{all_grow, sent_back};
 use super::routing::unless_served;
-use super::waiting_time;
+use super::{Wait, waiting_time};
 use crate::chunks::StampChunks;
 use crate::completion::ClientAnswer;
 use crate::connection::runs::in_flight::is_sent_back;
@@ -221,51 +221,36 @@ fn with_undrained(
     Ok(undrained.into())
 }
 
-/// A run of eventual writes, which is stamped chunk by chunk.
-pub(crate) struct StampWait(StampChunks);
+/// Begins the wait of a run of eventual writes.
+pub(super) fn begin_stamps(conn: &mut Connection, view: &impl NodeView) -> Option<Next> {
+    let writes = conn.runs.current.take_writes(conn.repeats_keys());
+    conn.has_stamped = true;
+    view.count(RunKind::Stamp);
+    conn.track(view);
+    conn.begin_wait(Wait::Stamp(StampChunks::of_writes(writes, conn.limits().stamp_writes_max)))
+}
 
-impl StampWait {
-    pub fn new(conn: &mut Connection, view: &impl NodeView) -> StampWait {
-        let keep = conn.repeats_keys();
-        let writes = conn.runs.current.take_writes(keep);
-        conn.has_stamped = true;
-        view.count(RunKind::Stamp);
-        conn.track(view);
-        StampWait(StampChunks::of_writes(writes, conn.limits().stamp_writes_max))
+/// Takes the answer to a chunk of eventual writes.
+pub(super) fn take_stamps(
+    conn: &mut Connection,
+    view: &impl NodeView,
+    chunks: &mut StampChunks,
+    answer: &ClientAnswer<'_>,
+) -> Option<Next> {
+    let &ClientAnswer::Stamped { existed, by } = answer else {
+        conn.note_unserved(view, answer.unserved());
+        conn.finish_stamp(Err(chunks.broken_off(answer.unserved())), None);
+        return conn.done(view);
+    };
+    let existed = chunks.done(existed.iter().copied())?;
+    // Each stamped write counts as a change. Without a stamping node (`by`), the writes have
+    // gone to another group's log instead. And a part of a run may not have changed each key
+    // that the run writes.
+    let is_whole_run = conn.run().command_count() == conn.run().len();
+    if by.is_some() && conn.has_tracked_writes() && is_whole_run {
+        conn.own_changes = Some(vec![ChangeSource::Other]);
     }
-
-    /// Asks for the stamps of the next chunk.
-    pub fn poll(&mut self) -> Option<Next> {
-        Some(Next::Ask(Request::Stamp(self.0.send().expect("the last chunk ends the run"))))
-    }
-
-    /// Takes the answer to a chunk.
-    pub fn take(
-        &mut self,
-        conn: &mut Connection,
-        view: &impl NodeView,
-        answer: &ClientAnswer<'_>,
-    ) -> Option<Next> {
-        let &ClientAnswer::Stamped { existed, by } = answer else {
-            conn.note_unserved(view, answer.unserved());
-            conn.finish_stamp(Err(self.0.broken_off(answer.unserved())), None);
-            return conn.done(view);
-        };
-        let existed = self.0.done(existed.iter().copied())?;
-        // Each stamped write counts as a change. Without a stamping node (`by`), the writes have
-        // gone to another group's log instead. And a part of a run may not have changed each key
-        // that the run writes.
-        let is_whole_run = conn.run().command_count() == conn.run().len();
-        if by.is_some() && conn.has_tracked_writes() && is_whole_run {
-            conn.own_changes = Some(vec![ChangeSource::Other]);
-        }
-        conn.end_tracked_writes(view);
-        conn.finish_stamp(Ok(existed), by);
-        conn.done(view)
-    }
-
-    /// The memory of the writes without a stamp, and of the results.
-    pub fn own_bytes(&self) -> usize {
-        self.0.own_bytes()
-    }
+    conn.end_tracked_writes(view);
+    conn.finish_stamp(Ok(existed), by);
+    conn.done(view)
 }
