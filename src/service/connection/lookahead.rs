@@ -84,7 +84,10 @@ impl<C: Deref<Target = Coalescer>> Lookahead<'_, C> {
     fn send_next(&mut self, view: &impl NodeView, point: SendPoint) -> Option<Next> {
         let run = self.conn.runs.at(point.unsent);
         let batch = match run.kind() {
-            RunKind::Write if let Some(batch) = self.batch_at(view, point.unsent) => Some(batch),
+            RunKind::Write => match self.batch_at(view, point.unsent) {
+                None => return self.stall(),
+                batch => batch,
+            },
             kind if admission::holds_early_run(view, run, kind) => return self.stall(),
             RunKind::Read if reading::are_served(view, run.unanswered()) => {
                 view.count(RunKind::Read);
@@ -104,14 +107,15 @@ impl<C: Deref<Target = Coalescer>> Lookahead<'_, C> {
         self.link(view, at, Some(reads), point.last_link)
     }
 
-    /// Copies the run at this position as a write batch, even if it only reads. `None` unless the
-    /// batch may be sent now, and needs exactly one request to this node's group.
-    fn batch_at(&self, view: &impl NodeView, at: usize) -> Option<Bytes> {
+    /// The run at this position as a write batch, even if it only reads. `None` unless the batch
+    /// may be sent now, and needs exactly one request to this node's group.
+    fn batch_at(&mut self, view: &impl NodeView, at: usize) -> Option<Bytes> {
         let run = self.conn.runs.at(at);
         if !run.is_batch() || admission::holds_early_run(view, run, RunKind::Write) {
             return None;
         }
-        let batch = Bytes::copy_from_slice(run.unanswered());
+        let batch = self.conn.runs.at_mut(at).early_batch();
+        let run = self.conn.runs.at(at);
         let store = view.store();
         let is_plain = (!store.has_cold() || store.plan_loads(&batch).is_none())
             && writing::chunks_of(self.conn, view, &batch, run.may_take_long()).is_none()

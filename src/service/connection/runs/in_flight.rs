@@ -131,7 +131,7 @@ impl RunQueue {
         // The run may take effect in another group. Later reads need a ReadIndex from after that.
         if matches!(way, SentAs::Exclusive) && self.has_early_runs() {
             for run in self.iter_mut().filter(|run| has_asked_to_read(run)) {
-                run.phase = Phase::Unsent;
+                run.phase = Phase::Unsent(None);
             }
             self.chain.sent_end = 0;
             self.chain.linked_end = 0;
@@ -144,7 +144,7 @@ impl RunQueue {
         let chain = &mut self.chain;
         for run in self.others.range(chain.sent_end..) {
             match &run.phase {
-                Phase::Open | Phase::Unsent => break,
+                Phase::Open | Phase::Unsent(_) => break,
                 _ if has_asked_to_read(run) => {}
                 Phase::Answered(way, answer) if !is_complete(way, answer) => return None,
                 _ => chain.linked_end = chain.sent_end + 1,
@@ -208,15 +208,15 @@ impl RunQueue {
         let is_job = matches!(way, SentAs::Job(_));
         let breaks_chain = way.is_in_chain() && !is_complete(&way, &answer);
         run.phase = match answer {
-            ClientAnswer::Outcomes(all, _) if all.iter().all(is_sent_back) => Phase::Unsent,
+            ClientAnswer::Outcomes(all, _) if all.iter().all(is_sent_back) => Phase::Unsent(None),
             // The client's own requests may have filled the node's queue.
             ClientAnswer::Unserved(Unserved::Rejected(Rejected::Busy)) if breaks_chain => {
-                Phase::Unsent
+                Phase::Unsent(None)
             }
             ClientAnswer::Job(end) => match *end {
                 JobEnd::Returned(job) => {
                     run.put_steps_back(job.steps);
-                    Phase::Unsent
+                    Phase::Unsent(None)
                 }
                 _ => Phase::Answered(way, ClientAnswer::Job(end)),
             },

@@ -215,7 +215,7 @@ mod tests {
         runs.return_to_oldest(calls);
         assert!(!runs.has_others(), "an empty run is dropped");
 
-        for phase in [Phase::Open, Phase::Unsent, Phase::Open] {
+        for phase in [Phase::Open, Phase::Unsent(None), Phase::Open] {
             runs.enter_newest(calls);
             runs.current.defer(Deferred::push(&Push::invalidation(None)));
             runs.current.phase = phase;

@@ -23,8 +23,9 @@ pub enum Phase {
     /// Requests may join.
     #[default]
     Open,
-    /// The early run was never sent, or has come back without any effect.
-    Unsent,
+    /// The early run was never sent, or has come back without any effect. It keeps its batch here
+    /// between the attempts to send it.
+    Unsent(Option<Bytes>),
     /// The early run has a request in flight.
     Sent(SentRequest),
     /// The early run keeps this answer until its turn.
@@ -71,7 +72,7 @@ impl Phase {
     /// True if the run was launched after other waiting runs, and its turn has not come yet.
     #[inline]
     pub fn is_early(&self) -> bool {
-        matches!(self, Phase::Unsent | Phase::Sent(_) | Phase::Answered(..))
+        matches!(self, Phase::Unsent(_) | Phase::Sent(_) | Phase::Answered(..))
     }
 
     /// The early run's request in flight.

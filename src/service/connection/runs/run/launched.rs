@@ -95,7 +95,7 @@ impl Run {
         } else {
             self.launch(clock);
         }
-        self.phase = Phase::Unsent;
+        self.phase = Phase::Unsent(None);
         self.launched_early_at = Some(now);
     }
 
@@ -150,6 +150,19 @@ impl Run {
         // Free the buffer: no limit counts it while the client waits, and many clients may wait.
         if len > KEEP_BYTES / 4 {
             self.encoded = Vec::new();
+        }
+        batch
+    }
+
+    /// A copy of the commands as one write batch. An unsent run keeps the copy, because it may take
+    /// many attempts to send the run.
+    pub(crate) fn early_batch(&mut self) -> Bytes {
+        if let Phase::Unsent(Some(batch)) = &self.phase {
+            return batch.clone();
+        }
+        let batch = Bytes::copy_from_slice(self.unanswered());
+        if let Phase::Unsent(kept) = &mut self.phase {
+            *kept = Some(batch.clone());
         }
         batch
     }
