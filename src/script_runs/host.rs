@@ -429,7 +429,7 @@ impl Workspace {
 
     /// Checks the keys that scripts declare: a job that would wait for one need not begin.
     pub fn check_declared(&self, steps: &[JobStep]) -> Result<(), Interrupted> {
-        if self.busy.is_empty() && self.transaction.store().layout_revision() == 0 {
+        if self.busy.is_empty() && !self.transaction.store().has_groups() {
             return Ok(());
         }
         let mut name = Vec::new();

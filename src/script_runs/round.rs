@@ -327,7 +327,7 @@ impl Round {
             messages.hold();
         }
         self.with(|workspace| workspace.messages = messages);
-        let has_groups = !job.is_forwarded() && self.node.store().layout_revision() > 0;
+        let has_groups = !job.is_forwarded() && self.node.store().has_groups();
         if has_groups && !is_speculative {
             let needs_groups = |step| self.needs_groups(step, job.has_searched && at == 0);
             // A change of libraries is forwarded to the metadata group, then to all others.

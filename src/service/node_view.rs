@@ -342,12 +342,6 @@ pub trait Prefetching {
     fn is_in_crowd(&self) -> bool;
 }
 
-/// True in a cluster of several Raft groups. Only such a cluster has a layout of slots.
-#[inline]
-pub(crate) fn has_groups(view: &impl NodeView) -> bool {
-    view.store().layout_revision() > 0
-}
-
 /// True if the feature level may rise in a moment. A new or restored cluster is about to raise it,
 /// and a node that still loads the log may find a higher level there.
 #[inline]

@@ -513,6 +513,12 @@ impl Store {
         self.groups.layout_revision()
     }
 
+    /// True in a cluster of several Raft groups. Only such a cluster has a layout of slots.
+    #[inline]
+    pub fn has_groups(&self) -> bool {
+        self.layout_revision() > 0
+    }
+
     /// The layout as of the last applied entry; `None` while the cluster has one group.
     #[inline]
     pub fn layout(&self) -> Option<Arc<Layout>> {

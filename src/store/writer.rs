@@ -155,7 +155,7 @@ impl Writer {
         // An applied entry may have sent its commands back: among groups, and at any level that
         // keeps completions.
         let may_skip = !self.store.completions.read().is_empty();
-        let is_done = self.store.layout_revision() == 0
+        let is_done = !self.store.has_groups()
             && (!may_skip || self.store.completions.version_of(id).is_some());
         let lost = if is_done { Unknown::ResultLost } else { Unknown::Forgotten };
         self.requests.contains(id).then_some(lost)

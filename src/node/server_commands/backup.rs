@@ -116,7 +116,7 @@ fn unreadable(reason: impl Display) -> Reply {
 /// have.
 pub fn prepare_cluster(shared: &Shared, client: &Arc<ConnectedClient>) -> Reply {
     let mut backup = client.backup.lock();
-    if shared.store.layout_revision() == 0 || matches!(*backup, BackupState::Wanted(..)) {
+    if !shared.store.has_groups() || matches!(*backup, BackupState::Wanted(..)) {
         drop(backup);
         return prepare(shared, client);
     }

@@ -5,7 +5,7 @@
 //! therefore reads each key's version as WATCH does, and logs the deletion as a transaction that
 //! watches the key. A key that has changed stays, and the reply says so.
 //!
-//! In a cluster of several Raft groups (`layout_revision() > 0`), the reads and deletions are
+//! In a cluster of several Raft groups, the reads and deletions are
 //! forwarded to the keys' owners. A long value of another group is not fetched as a whole. The
 //! thread relays its DUMP payload in pieces, called *windows*.
 
@@ -225,7 +225,7 @@ impl<'a> RunningMigration<'a> {
             core.admit_merges(newest, undrained.len())?;
             self.ask(Request::Write(undrained.into()))?;
         }
-        if store.layout_revision() == 0 {
+        if !store.has_groups() {
             self.ask(Request::Read)?;
             if store.overdue().is_read_by(&reads, core.time()) {
                 self.ask(Request::ReadAfterTick)?;
@@ -241,7 +241,7 @@ impl<'a> RunningMigration<'a> {
                 }
             }
             // If a second group has come meanwhile, a key whose slot has moved looks absent.
-            if store.layout_revision() == 0 {
+            if !store.has_groups() {
                 return Ok(outcomes);
             }
         }

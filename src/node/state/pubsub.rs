@@ -92,7 +92,7 @@ pub fn publish(shared: &Shared, publication: &Publication) -> usize {
 
 /// Sends a message to the listeners in all other Raft groups, if the cluster has several.
 pub fn tell_other_groups(shared: &Shared, publication: &Publication) {
-    if shared.store.layout_revision() > 0 {
+    if shared.store.has_groups() {
         shared.groups.give(GroupInput::Published(publication.clone()));
     }
 }

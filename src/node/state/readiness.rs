@@ -33,7 +33,7 @@ impl Shared {
     /// True while this node's Raft group is new: it is to join a cluster of other groups
     /// (`--extend`), and has not entered it yet.
     pub fn is_outside(&self) -> bool {
-        self.config.extend.is_some() && self.store.layout_revision() == 0
+        self.config.extend.is_some() && !self.store.has_groups()
     }
 
     /// How far the store is behind the leader's log, as a time.

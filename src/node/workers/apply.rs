@@ -367,7 +367,7 @@ impl<'a> Applier<'a> {
         self.writer.want_changes(is_heard || wanted.feed || wanted.caches);
         self.writer.want_deltas(wanted.feed && feed.wants_deltas());
         // Another group's watch may begin while the entry is applied.
-        self.writer.want_filled(wanted.blocked_clients || store.layout_revision() > 0);
+        self.writer.want_filled(wanted.blocked_clients || store.has_groups());
         wanted
     }
 

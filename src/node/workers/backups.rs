@@ -105,7 +105,7 @@ impl BackupSource {
             Answer::Unserved(reason) => return Err(io::Error::other(reason.to_string())),
             _ => return Err(io::Error::other("no answer to a read")),
         }
-        if shared.store.layout_revision() > 0 {
+        if shared.store.has_groups() {
             let cluster = begin_cluster(shared);
             if let BackupDelivery::Ready(len) = next_delivery(shared, &cluster)? {
                 return Ok(BackupSource::Cluster(cluster, len));

@@ -164,7 +164,7 @@ impl Delegator {
 
     fn admits(&self, now: Now, store: &Store, step: &JobStep) -> bool {
         let mut is_served = true;
-        if store.layout_revision() > 0 {
+        if store.has_groups() {
             let mut check = |key: &[u8]| {
                 is_served &= store.groups.serves_key(key) && !store.groups.locks.is_locked(key)
             };

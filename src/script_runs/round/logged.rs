@@ -114,7 +114,7 @@ impl Round {
 /// True if this node's Raft group serves all keys of a command, and no transaction across groups
 /// has locked one. Always true in a cluster of one group, whose layout revision is 0.
 fn is_served(workspace: &Workspace, command: &Command<'_>) -> bool {
-    if workspace.transaction.store().layout_revision() == 0 {
+    if !workspace.transaction.store().has_groups() {
         return true;
     }
     let mut is_served =

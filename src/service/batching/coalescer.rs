@@ -286,7 +286,7 @@ impl Coalescer {
     /// Notes whether every batch needs boundaries. A log refuses single commands only if the
     /// cluster has several groups.
     pub fn set_cluster(&mut self, store: &Store, level: Level) {
-        self.has_boundaries = store.layout_revision() > 0 && level.rules().has_transactions;
+        self.has_boundaries = store.has_groups() && level.rules().has_transactions;
     }
 
     /// Adds a client's request.

@@ -96,7 +96,7 @@ impl IndexExpiry {
             self.deletion = None;
             return None;
         }
-        let (catalog, has_groups) = (cx.store.catalog(), cx.store.layout_revision() > 0);
+        let (catalog, has_groups) = (cx.store.catalog(), cx.store.has_groups());
         if let Some(idle) = self.find_idle((cx.now)(), &catalog) {
             if !has_groups {
                 return Some(idle.proposal(None));

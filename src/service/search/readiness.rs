@@ -158,7 +158,7 @@ impl Readiness {
         is_strong: bool,
     ) -> Result<LogPosition, Obstacle> {
         let mut locks_revision = 0;
-        if is_strong && store.layout_revision() > 0 {
+        if is_strong && store.has_groups() {
             // A prepared transaction may be committed, and its client may have the reply.
             let locks = store.groups.locks.read();
             let ahead = self.ahead.get_or_insert_with(|| locks.prepared_for(covers));

@@ -381,7 +381,7 @@ impl Shell {
         answers: &mut Answers,
     ) {
         // A failed shell has cancelled all requests, so its table is empty here.
-        let has_groups = self.store.layout_revision() > 0;
+        let has_groups = self.store.has_groups();
         let is_elsewhere = |outcome: &Outcome| matches!(outcome, Outcome::Elsewhere(_));
         for (id, answer) in requests {
             let Some(reply_to) = self.waiting.remove(&RequestHandle::Write(id)) else { continue };

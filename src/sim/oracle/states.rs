@@ -223,7 +223,7 @@ pub fn check_versions(
     before: &[(Key, Version)],
 ) -> Checked {
     // Among groups, the slot may have refused the write.
-    if store.layout_revision() == 0
+    if !store.has_groups()
         && let Some((key, version)) = before.iter().find(|(key, least)| store.version(key) < *least)
     {
         let how = format!("#{node}: {key:?} at {index}, after {version:?}");

@@ -283,7 +283,7 @@ impl Process {
     pub fn awaited(&self) -> Option<Index> {
         // A new group serves nothing until it has the layout and the users of its cluster.
         let extends = self.groups.as_ref().is_some_and(|thread| thread.extends);
-        if extends && self.writer.store().layout_revision() == 0 {
+        if extends && !self.writer.store().has_groups() {
             return Some(1);
         }
         let awaited = self.shell.replica().awaited();

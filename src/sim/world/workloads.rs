@@ -214,7 +214,7 @@ impl World {
             self.take_turn(|it| &mut it.bursts, |bursts, world| bursts.turn(world, node, level));
         }
         // Only a group without keys can extend a cluster.
-        let is_entering = self.group.membership.is_some() && store.layout_revision() == 0;
+        let is_entering = self.group.membership.is_some() && !store.has_groups();
         if self.env.nemesis.is_calm() || !knows_limits || is_entering || is_following {
             return;
         }

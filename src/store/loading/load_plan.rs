@@ -280,9 +280,7 @@ impl<'s> Planner<'s> {
                 self.check(sort.key, Target::Patterns(encoded(command)));
             }
             // Among groups every replica looks at the links of a read too, to refuse it alike.
-            _ if command.follows_links()
-                && (command.is_write() || self.store.layout_revision() > 0) =>
-            {
+            _ if command.follows_links() && (command.is_write() || self.store.has_groups()) => {
                 self.links(command);
             }
             _ => {}

@@ -185,7 +185,7 @@ impl ReadTask {
         // A key looks absent while the store copies a source. It may also have left with its slot,
         // if there was no layout yet for the caller to keep still.
         let was_whole = store.following.copy_revision() == self.copy_revision
-            && (self.layout.is_some() || store.layout_revision() == 0);
+            && (self.layout.is_some() || !store.has_groups());
         (was_whole && (self.has_all_records || self.is_still_allowed(&view, &command)))
             .then_some(result)
     }

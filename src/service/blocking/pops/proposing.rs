@@ -135,7 +135,7 @@ impl<L> WaitingPops<L> {
         if self.next_at().is_none_or(|at| now < at) {
             return work;
         }
-        self.has_groups = store.layout_revision() > 0;
+        self.has_groups = store.has_groups();
         if now >= self.return_at && !self.has_batch() {
             self.propose_returns(context, &mut work);
         }

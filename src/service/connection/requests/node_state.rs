@@ -8,7 +8,7 @@ use nodesync_base::types::groups::SlotSet;
 use nodesync_base::types::{Consistency, Index};
 
 use crate::connection::Connection;
-use crate::node_view::{NodeView, has_groups, is_level_awaited};
+use crate::node_view::{NodeView, is_level_awaited};
 
 impl Connection {
     /// Copies the node's state into the connection, then calls `take_requests`.
@@ -32,7 +32,7 @@ impl Connection {
         if !node.level.rules().has_databases {
             node.has_restored_databases = view.store().published.has_other_databases();
         }
-        node.has_groups = has_groups(view);
+        node.has_groups = view.store().has_groups();
         node.refuses_writes = view.store().following.refuses_writes();
         node.is_at_standby = view.is_standby();
         node.clock = view.clock();

@@ -20,7 +20,7 @@ use crate::feed::ChangesCursor;
 use crate::forwarding::forwarded::{
     ChangesQuery, ForwardedRequest, ListenRequest, RoutedCommand, SubscribersQuery,
 };
-use crate::node_view::{NodeView, has_groups};
+use crate::node_view::NodeView;
 use crate::pubsub::notifications::keyspace_topics;
 use crate::shell::Request;
 
@@ -131,7 +131,7 @@ impl Connection {
                 configure(self, view, &others.before);
                 self.exchange(Exchange::ChangePolicy(others), Request::Write(command))
             }
-            NodeRequest::MoveSlots(_) if !has_groups(view) => {
+            NodeRequest::MoveSlots(_) if !view.store().has_groups() => {
                 self.reply(view, Reply::error(ONE_GROUP))
             }
             NodeRequest::MoveSlots(step) => {
@@ -144,7 +144,10 @@ impl Connection {
             NodeRequest::Listen(listening, reply) => {
                 // A client that has stopped listening would take a late message for a reply.
                 view.listen(&listening, &mut |push| _ = self.push(push));
-                if listening.begins && has_groups(view) && keyspace_topics(&listening).is_some() {
+                if listening.begins
+                    && view.store().has_groups()
+                    && keyspace_topics(&listening).is_some()
+                {
                     let forwarded = ListenRequest::Notifications(reply);
                     return self.exchange(Exchange::AskGroups, ask_groups(forwarded));
                 }
@@ -178,7 +181,7 @@ impl Connection {
     /// commands.
     fn for_all_groups(&self, view: &impl NodeView, request: &NodeRequest) -> Option<ListenRequest> {
         // A slot-aware client asks each node itself.
-        if !has_groups(view) || self.profile().is_slot_aware() {
+        if !view.store().has_groups() || self.profile().is_slot_aware() {
             return None;
         }
         match request {

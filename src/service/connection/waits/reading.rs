@@ -17,7 +17,7 @@ use crate::completion::ClientAnswer;
 use crate::connection::caching::track_reads;
 use crate::connection::{Connection, Next};
 use crate::forwarding::forwarded::{ForwardedRequest, RoutedCommand};
-use crate::node_view::{NodeView, RunKind, has_groups};
+use crate::node_view::{NodeView, RunKind};
 use crate::shell::Request;
 use crate::write_chunks::CHUNK_WORK_MAX;
 
@@ -61,7 +61,7 @@ impl ReadWait {
             ReadWait::Strong if conn.has_read_index => self.take(conn, view, ClientAnswer::MayRead),
             ReadWait::Strong => {
                 view.count(RunKind::Read);
-                if has_groups(view) && !are_served(view, &encoded(conn)) {
+                if view.store().has_groups() && !are_served(view, &encoded(conn)) {
                     return forward(conn, view, false);
                 }
                 Some(Next::Ask(Request::Read))
@@ -344,7 +344,7 @@ fn forward(conn: &mut Connection, view: &impl NodeView, is_eventual: bool) -> Op
 /// True if this group owns the keys of these encoded reads, and none of them is locked.
 pub(crate) fn are_served(view: &impl NodeView, reads: &[u8]) -> bool {
     let store = view.store();
-    !has_groups(view) || store.groups.serves(reads) && !store.groups.locks.is_blocked(reads)
+    !store.has_groups() || store.groups.serves(reads) && !store.groups.locks.is_blocked(reads)
 }
 
 /// The unanswered reads, encoded. This includes a scan, which the run keeps apart.

@@ -13,7 +13,7 @@ use crate::connection::{Connection, Next};
 use crate::forwarding::forwarded::ForwardedRequest;
 use crate::forwarding::plan::MessageRule;
 use crate::forwarding::plan::jobs::JobPlanner;
-use crate::node_view::{NodeView, has_groups};
+use crate::node_view::NodeView;
 use crate::shell::Request;
 
 /// The wait for a job, which is at the node's script thread or in another group.
@@ -104,7 +104,7 @@ pub(crate) fn submit(view: &impl NodeView, job: Job, keys: &RunKeys) -> JobHandl
 pub(crate) fn is_served(view: &impl NodeView, job: &mut Job) -> bool {
     let mut is_served = true;
     let store = view.store();
-    if has_groups(view) {
+    if store.has_groups() {
         if job.steps.len() > 1 {
             let planner = JobPlanner {
                 store,

@@ -22,7 +22,7 @@ use super::exchange::reply_of;
 use crate::completion::ClientAnswer;
 use crate::connection::{Connection, Next};
 use crate::forwarding::forwarded::ForwardedRequest;
-use crate::node_view::{NodeView, has_groups};
+use crate::node_view::NodeView;
 use crate::search::{SearchEnd, SearchJob};
 use crate::shell::Request;
 use crate::write_chunks::DEL_KEYS_MAX;
@@ -236,7 +236,7 @@ fn first_request(view: &impl NodeView, call: &Arc<SearchCall>) -> Option<Request
     match call.row.handler {
         SearchHandler::Position if is_only_group() => Some(Request::Read),
         SearchHandler::Local(_) => None,
-        _ if has_groups(view) => {
+        _ if view.store().has_groups() => {
             Some(Request::Forwarded(ForwardedRequest::Search(Arc::clone(call))))
         }
         _ => call.query.is_strong.then_some(Request::Read),

@@ -17,7 +17,7 @@ use crate::connection::runs::in_flight::is_sent_back;
 use crate::connection::runs::phase::SentAs;
 use crate::connection::{Connection, Next};
 use crate::forwarding::forwarded::ForwardedRequest;
-use crate::node_view::{NodeView, has_groups};
+use crate::node_view::NodeView;
 use crate::shell::Request;
 
 impl Connection {
@@ -42,7 +42,7 @@ impl Connection {
         let is_whole_write = matches!(self.first_attempt(), Some(WriteWait::Whole(_)));
         // A write with pending states is never forwarded. If a slot has just left, the log sends
         // the write back.
-        if has_groups(view) && !self.has_pending_states() {
+        if store.has_groups() && !self.has_pending_states() {
             request = routing::route(self, store, request);
         }
         let has_withheld = self.loads.as_ref().is_some_and(|loads| loads.has_withheld());
@@ -128,7 +128,7 @@ impl Connection {
         }
         let has_withheld = self.loads.is_some() && self.end_loads(&mut answer);
         let has_stopped = match &answer {
-            ClientAnswer::Outcomes(all, _) if has_withheld || has_groups(view) => {
+            ClientAnswer::Outcomes(all, _) if has_withheld || view.store().has_groups() => {
                 all.iter().any(is_sent_back)
             }
             // With one group, the log sends back all commands after the first one that it sends
@@ -156,7 +156,7 @@ impl Connection {
             }
             // Only the group router knows the owners.
             ClientAnswer::Outcomes(outcomes, entry)
-                if has_groups(view) && outcomes.iter().any(is_sent_back) =>
+                if view.store().has_groups() && outcomes.iter().any(is_sent_back) =>
             {
                 self.refused = Some(Box::new(ForwardedRequest::Rest(outcomes, entry)));
                 return None;

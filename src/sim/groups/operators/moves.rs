@@ -51,7 +51,7 @@ pub fn draw_order(groups: &mut RunningGroups) -> Order {
 pub fn give_order(groups: &mut RunningGroups, Address { group, node }: Address, step: GroupStep) {
     let process = groups.worlds[group].nodes()[node].process.as_ref();
     // A connection refuses it while its node knows one group only.
-    if process.is_none_or(|process| process.writer.store().layout_revision() == 0) {
+    if process.is_none_or(|process| !process.writer.store().has_groups()) {
         return;
     }
     groups.worlds.note(group, || format!("ORDER at #{node}: {step:?}"));
