@@ -121,8 +121,7 @@ pub use forwarding::rendering::Rendering;
 pub use forwarding::{plan, retry};
 pub use node_view::{
     Administration, AwaitedEntry, BlockingPops, KeyTracking, Monitoring, NodeCommands, NodeState,
-    NodeView, Prefetching, RunKind, Signal, StoreReads, Throttling, WORK_PERMITS_MAX, WakeUps,
-    WorkPermit,
+    NodeView, RunKind, Signal, StoreReads, Throttling, WORK_PERMITS_MAX, WakeUps, WorkPermit,
 };
 pub use pubsub::message_order::{Marker, MessageOrder};
 pub use pubsub::notifications::{keyspace_topics, notify};

@@ -89,7 +89,6 @@ pub trait NodeView:
     + Administration
     + KeyTracking
     + Monitoring
-    + Prefetching
 {
 }
 
@@ -103,7 +102,6 @@ impl<T> NodeView for T where
         + Administration
         + KeyTracking
         + Monitoring
-        + Prefetching
 {
 }
 
@@ -151,16 +149,17 @@ pub trait NodeState {
 
     /// True once the node is asked to stop, which ends all waits.
     fn is_stopping(&self) -> bool;
+
+    /// True if enough clients share this turn to prefetch their keys together.
+    fn is_in_crowd(&self) -> bool;
 }
 
-/// Reads of the node's store.
+/// Reads of the node's store. The simulator and the tests record the calls of `read` and
+/// `undrained`, so a connection must not ask the store for these itself.
 pub trait StoreReads {
-    /// Executes a read on the store as of the last applied entry. `clock` is this node's wall
-    /// clock.
-    fn read(&self, command: &Command<'_>, clock: UnixTime) -> Outcome;
-
-    /// Executes a read on the store with this node's undrained eventual writes on top.
-    fn read_local(&self, command: &Command<'_>, clock: UnixTime) -> Outcome;
+    /// Executes a read on the store as of the last applied entry, and if it `is_local` with this
+    /// node's undrained eventual writes on top. `clock` is this node's wall clock.
+    fn read(&self, command: &Command<'_>, is_local: bool, clock: UnixTime) -> Outcome;
 
     /// The node's store.
     fn store(&self) -> &Store;
@@ -331,15 +330,6 @@ pub trait Monitoring {
 
     /// Reports a wrong password of the client.
     fn note_wrong_password(&self);
-}
-
-/// Hints for the processor's cache. They change no reply.
-pub trait Prefetching {
-    /// Prefetches the memory of the keys of these encoded reads, which are about to be executed.
-    fn prefetch(&self, commands: &[u8]);
-
-    /// True if enough clients share this turn to prefetch their keys together.
-    fn is_in_crowd(&self) -> bool;
 }
 
 /// True if the feature level may rise in a moment. A new or restored cluster is about to raise it,

@@ -35,8 +35,8 @@ use nodesync::rng::Rng;
 use nodesync::service::{
     Administration, Answer, AwaitedEntry, BlockedId, BlockingPops, ChangeSource, CommandClassifier,
     Compacted, Connection, FeedPage, KeyTracking, Monitoring, Next, NodeCommands, NodeState,
-    PopState, Prefetching, RedisReplicas, Request, RunKind, SearchEnd, SearchJob, Signal,
-    StoreReads, Throttling, WakeUps, WorkPermit,
+    PopState, RedisReplicas, Request, RunKind, SearchEnd, SearchJob, Signal, StoreReads,
+    Throttling, WakeUps, WorkPermit,
 };
 use nodesync::store::{Store, Writer};
 use nodesync::types::{
@@ -154,15 +154,15 @@ impl NodeState for FakeNode<'_> {
     fn is_stopping(&self) -> bool {
         false
     }
+
+    fn is_in_crowd(&self) -> bool {
+        false
+    }
 }
 
 impl StoreReads for FakeNode<'_> {
-    fn read(&self, command: &Command<'_>, _: UnixTime) -> Outcome {
-        self.read_as(b's', command)
-    }
-
-    fn read_local(&self, command: &Command<'_>, _: UnixTime) -> Outcome {
-        self.read_as(b'l', command)
+    fn read(&self, command: &Command<'_>, is_local: bool, _: UnixTime) -> Outcome {
+        self.read_as(if is_local { b'l' } else { b's' }, command)
     }
 
     fn store(&self) -> &Store {
@@ -332,14 +332,6 @@ impl Monitoring for FakeNode<'_> {
     fn count_refused_for_memory(&self, _: u64) {}
 
     fn note_wrong_password(&self) {}
-}
-
-impl Prefetching for FakeNode<'_> {
-    fn prefetch(&self, _: &[u8]) {}
-
-    fn is_in_crowd(&self) -> bool {
-        false
-    }
 }
 
 /// A connection with its node.

@@ -19,8 +19,8 @@ use nodesync::rng::Rng;
 use nodesync::service::{
     Administration, Answer, AwaitedEntry, BlockedId, BlockingPops, ChangeSource, CommandClassifier,
     Compacted, Connection, Feed, FeedPage, KeyTracking, Monitoring, Next, NodeCommands, NodeState,
-    PopState, Prefetching, RedisReplicas, Request, RunKind, SearchEnd, SearchJob, Signal,
-    StoreReads, Throttling, WakeUps, WorkPermit,
+    PopState, RedisReplicas, Request, RunKind, SearchEnd, SearchJob, Signal, StoreReads,
+    Throttling, WakeUps, WorkPermit,
 };
 use nodesync::store::{Applied, AppliedSizes, Change, Store, Writer};
 use nodesync::testing::cold::{spill_changed, spill_in_memory};
@@ -352,15 +352,15 @@ impl NodeState for FakeNode {
     fn is_stopping(&self) -> bool {
         false
     }
+
+    fn is_in_crowd(&self) -> bool {
+        false
+    }
 }
 
 impl StoreReads for FakeNode {
-    fn read(&self, command: &Command<'_>, _: UnixTime) -> Outcome {
-        self.run_read(Route::Applied, command)
-    }
-
-    fn read_local(&self, command: &Command<'_>, _: UnixTime) -> Outcome {
-        self.run_read(Route::Local, command)
+    fn read(&self, command: &Command<'_>, is_local: bool, _: UnixTime) -> Outcome {
+        self.run_read(if is_local { Route::Local } else { Route::Applied }, command)
     }
 
     fn store(&self) -> &Store {
@@ -552,14 +552,6 @@ impl Monitoring for FakeNode {
     fn count_refused_for_memory(&self, _: u64) {}
 
     fn note_wrong_password(&self) {}
-}
-
-impl Prefetching for FakeNode {
-    fn prefetch(&self, _: &[u8]) {}
-
-    fn is_in_crowd(&self) -> bool {
-        false
-    }
 }
 
 /// A real connection, and the node that serves it.

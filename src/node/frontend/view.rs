@@ -23,9 +23,9 @@ use nodesync_protocol::{
 use nodesync_raft::replica::Status;
 use nodesync_service::{
     Administration, AwaitedEntry, BlockedId, BlockingPops, CancelToken, ChangeSource, Compacted,
-    FeedPage, KeyTracking, Monitoring, NodeCommands, NodeState, PopState, Prefetching,
-    RedisReplicas, ReplicaEvent, RunKind, SearchEnd, SearchJob, Signal, StoreReads, Throttling,
-    WakeUps, WorkPermit,
+    FeedPage, KeyTracking, Monitoring, NodeCommands, NodeState, PopState, RedisReplicas,
+    ReplicaEvent, RunKind, SearchEnd, SearchJob, Signal, StoreReads, Throttling, WakeUps,
+    WorkPermit,
 };
 use nodesync_store::{ReaderJob, Store};
 
@@ -46,7 +46,7 @@ pub struct TurnTime {
     /// The same time.
     pub instant: Instant,
     wall: UnixTime,
-    /// True if many clients share the turn: see [`Prefetching::is_in_crowd`].
+    /// True if many clients share the turn: see [`NodeState::is_in_crowd`].
     pub has_crowd: bool,
 }
 
@@ -119,15 +119,15 @@ impl NodeState for ClientView<'_> {
     fn is_stopping(&self) -> bool {
         self.shared.stop.wait_for(Duration::ZERO)
     }
+
+    fn is_in_crowd(&self) -> bool {
+        self.turn.has_crowd
+    }
 }
 
 impl StoreReads for ClientView<'_> {
-    fn read(&self, command: &Command<'_>, clock: UnixTime) -> Outcome {
-        self.shared.store.applied_view(clock).read(command)
-    }
-
-    fn read_local(&self, command: &Command<'_>, clock: UnixTime) -> Outcome {
-        self.shared.store.newest_view(clock).read(command)
+    fn read(&self, command: &Command<'_>, is_local: bool, clock: UnixTime) -> Outcome {
+        self.shared.store.view(is_local, clock).read(command)
     }
 
     fn store(&self) -> &Store {
@@ -391,15 +391,5 @@ impl Monitoring for ClientView<'_> {
 
     fn note_wrong_password(&self) {
         self.shared.note_wrong_password(self.client.address.ip());
-    }
-}
-
-impl Prefetching for ClientView<'_> {
-    fn prefetch(&self, commands: &[u8]) {
-        self.shared.store.prefetcher().prefetch_commands([commands]);
-    }
-
-    fn is_in_crowd(&self) -> bool {
-        self.turn.has_crowd
     }
 }

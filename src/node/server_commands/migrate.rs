@@ -5,9 +5,9 @@
 //! therefore reads each key's version as WATCH does, and logs the deletion as a transaction that
 //! watches the key. A key that has changed stays, and the reply says so.
 //!
-//! In a cluster of several Raft groups, the reads and deletions are
-//! forwarded to the keys' owners. A long value of another group is not fetched as a whole. The
-//! thread relays its DUMP payload in pieces, called *windows*.
+//! In a cluster of several Raft groups, the reads and deletions are forwarded to the keys' owners.
+//! A long value of another group is not fetched as a whole. The thread relays its DUMP payload in
+//! pieces, called *windows*.
 
 mod target;
 

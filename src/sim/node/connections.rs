@@ -136,16 +136,19 @@ impl NodeState for RecordingView<'_> {
     fn is_stopping(&self) -> bool {
         self.process.stopping
     }
+
+    /// Virtual time has no cache misses. So a client never yields its turn for a common prefetch,
+    /// as the clients of a server's crowded loop do before an eventual read.
+    fn is_in_crowd(&self) -> bool {
+        false
+    }
 }
 
 impl StoreReads for RecordingView<'_> {
-    fn read(&self, command: &Command<'_>, clock: UnixTime) -> Outcome {
-        self.store.applied_view(clock).read(command)
-    }
-
-    fn read_local(&self, command: &Command<'_>, clock: UnixTime) -> Outcome {
-        let outcome = self.store.newest_view(clock).read(command);
-        if let Command::Get(Get { key }) = command
+    fn read(&self, command: &Command<'_>, is_local: bool, clock: UnixTime) -> Outcome {
+        let outcome = self.store.view(is_local, clock).read(command);
+        if is_local
+            && let Command::Get(Get { key }) = command
             && !cold::has_declined()
         {
             self.local_reads.borrow_mut().push(((*key).into(), outcome.clone()));

@@ -12,8 +12,8 @@ use nodesync_base::clock::Now;
 use nodesync_base::types::{Key, MemberChange, Rejected};
 use nodesync_protocol::{CommandStats, MigrateRequest, Profile, Reply, RunKeys, UnblockMode};
 use nodesync_service::{
-    Administration, AwaitedEntry, ChangeSource, KeyTracking, Monitoring, Prefetching, RunKind,
-    Signal, Throttling, WakeUps, WorkPermit,
+    Administration, AwaitedEntry, ChangeSource, KeyTracking, Monitoring, RunKind, Signal,
+    Throttling, WakeUps, WorkPermit,
 };
 
 use super::connections::RecordingView;
@@ -123,14 +123,4 @@ impl Monitoring for RecordingView<'_> {
     fn count_refused_for_memory(&self, _: u64) {}
 
     fn note_wrong_password(&self) {}
-}
-
-/// Virtual time has no cache misses. So a client never yields its turn for a common prefetch, as
-/// the clients of a server's crowded loop do before an eventual read.
-impl Prefetching for RecordingView<'_> {
-    fn prefetch(&self, _: &[u8]) {}
-
-    fn is_in_crowd(&self) -> bool {
-        false
-    }
 }

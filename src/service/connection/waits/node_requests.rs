@@ -41,6 +41,11 @@ impl Wait {
         if let Some(hold) = admission::hold_of_request(conn, view, &request) {
             return hold.apply_to_request(conn, view, request);
         }
+        // CHANGES … CLUSTER may block, so the client gets its earlier replies first.
+        let follows_cluster = matches!(request, NodeRequest::Changes { cluster: Some(_), .. });
+        if follows_cluster && conn.responder.writer.new_len() > 0 {
+            return conn.hold_request(request, view.now());
+        }
         *self = match request {
             NodeRequest::Level => Wait::Level,
             NodeRequest::Wait { replicas, timeout_ms } => {
@@ -49,11 +54,6 @@ impl Wait {
             NodeRequest::WaitAof { is_local, replicas, timeout_ms } => {
                 Wait::Event(AwaitedEvent::syncs(conn, view, is_local, replicas, timeout_ms))
             }
-            NodeRequest::Info { ref sections, .. }
-                if sections.iter().any(|name| name == "keysizes") =>
-            {
-                Wait::Event(add_key_sizes(view, view.answer(conn.profile(), &request)))
-            }
             NodeRequest::ChangeMembers(change) => {
                 Wait::Event(AwaitedEvent::Members(change, view.now() + conn.request_timeout))
             }
@@ -61,12 +61,6 @@ impl Wait {
             NodeRequest::Search(call) => Wait::Search(Box::new(SearchWait::new(call))),
             NodeRequest::Pop { pop, timeout, is_strong } => {
                 Wait::Pop(Box::new(PopWait::new(pop, view.now(), timeout, is_strong)))
-            }
-            // The call may block, so the client gets its earlier replies first.
-            NodeRequest::Changes { cluster: Some(_), .. }
-                if conn.responder.writer.new_len() > 0 =>
-            {
-                return conn.hold_request(request, view.now());
             }
             NodeRequest::Changes {
                 database,
@@ -109,6 +103,14 @@ impl Connection {
         match request {
             NodeRequest::Rdb(content) => self.after_read(Wait::Rdb(RdbTransfer::new(content))),
             NodeRequest::Psync(psync) => self.after_read(Wait::Psync(PsyncWait::new(*psync))),
+            NodeRequest::Info { ref sections, .. }
+                if sections.iter().any(|name| name == "keysizes") =>
+            {
+                self.begin_wait(Wait::Event(add_key_sizes(
+                    view,
+                    view.answer(self.profile(), &request),
+                )))
+            }
             NodeRequest::Save { waits, .. } => match view.answer(self.profile(), &request) {
                 Reply::Integer(number) => {
                     self.begin_wait(Wait::Event(AwaitedEvent::Save(number, waits)))

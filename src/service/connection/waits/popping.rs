@@ -328,7 +328,7 @@ fn may_pop(view: &impl NodeView, pop: &BlockingPop) -> bool {
         return false;
     }
     let count = |(key, awaited): (&Key, &Awaited)| {
-        view.read(&Command::count_awaited(awaited, key), view.clock())
+        view.read(&Command::count_awaited(awaited, key), false, view.clock())
     };
     let first = || pop.wants().map(count).find(|count| *count != Outcome::Integer(0));
     // The entries of a cold stream are counted once the client is in its queue.

@@ -115,11 +115,6 @@ impl ReadPass {
         stop.unwrap_or(PassEnd::Done { work })
     }
 
-    #[inline(always)]
-    fn read(self, view: &impl NodeView, command: &Command<'_>, clock: UnixTime) -> Outcome {
-        if self.is_local { view.read_local(command, clock) } else { view.read(command, clock) }
-    }
-
     /// Executes one read. The outcome is void if this sets `memory` to a shortage.
     #[inline(always)]
     fn read_with_memory(
@@ -130,7 +125,7 @@ impl ReadPass {
         clock: UnixTime,
         memory: &mut ReplyMemory,
     ) -> Outcome {
-        let outcome = self.read(view, command, clock);
+        let outcome = view.read(command, self.is_local, clock);
         if !store.memory.is_large_read(command, &outcome) {
             return outcome;
         }

@@ -157,7 +157,7 @@ impl ReadWait {
         if (conn.run().command_count() > 1 || !conn.run().has_short_reads())
             && conn.read_tasks.is_none()
         {
-            view.prefetch(conn.run().unanswered());
+            store.prefetcher().prefetch_commands([conn.run().unanswered()]);
         }
         let pass = ReadPass { is_local, may_wait, holds_layout: layout.is_some(), copy_revision };
         let next = match pass.run(conn, view) {
