@@ -12,7 +12,7 @@ use super::{Case, Seeds};
 
 pub fn run(case: &Case<'_>) -> bool {
     let mut clients = [(); 2].map(|()| Driven::new(Limits::default(), None));
-    clients[1].node.store.borrow_mut().force_cold();
+    clients[1].node.force_cold();
     clients[1].node.store.borrow_mut().writer.want_subkeys(true);
     for client in &clients {
         client.node.store.borrow_mut().writer.derive_indexes();

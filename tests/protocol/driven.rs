@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use nodesync::allocations;
 use nodesync::clock::Now;
-use nodesync::commands::{Command, Cost, Del, Estimate, Event, Set, When};
+use nodesync::commands::{Command, Event};
 use nodesync::protocol::{
     AccessControl, AwaitedFounders, BlockingPop, CommandStats, Job, JobEnd, Limits, MigrateRequest,
     NodeHealth, NodeRequest, Parameters, Password, Profile, Protocol, Push, Reply, RunKeys,
@@ -22,18 +22,15 @@ use nodesync::service::{
     PopState, RedisReplicas, Request, RunKind, SearchEnd, SearchJob, Signal, StoreReads,
     Throttling, WakeUps, WorkPermit,
 };
-use nodesync::store::{Applied, AppliedSizes, Change, Store, Writer};
+pub use nodesync::store::testing::logged::{LoggedStore, NOW};
+use nodesync::store::{Change, Store};
 use nodesync::testing::cold::{spill_changed, spill_in_memory};
 use nodesync::testing::search::run_at_once;
 use nodesync::types::groups::{SlotRange, SlotSet};
 use nodesync::types::{
-    Consistency, Endpoint, Endpoints, Entry, Expiry, GroupId, Index, Key, Level, MemberChange,
-    NodeId, Outcome, Payload, Proposal, Record, Rejected, RequestId, Spill, Stamp, UnixTime,
-    Unserved, Value, Version, Write,
+    Consistency, Endpoint, Endpoints, GroupId, Index, Key, Level, MemberChange, NodeId, Outcome,
+    Record, Rejected, UnixTime, Unserved, Value, Version, Write,
 };
-
-/// The node's clock, and the time of its log.
-pub const NOW: UnixTime = UnixTime(1_700_000_000_000);
 
 /// The addresses for clients: IP addresses inside, names outside.
 fn endpoints() -> Endpoints {
@@ -43,62 +40,6 @@ fn endpoints() -> Endpoints {
     };
     let inside = Endpoints::default().with(NodeId(5001), false, side("10.0.0.1"));
     inside.and_then(|inside| inside.with(NodeId(5001), true, side("db.example"))).unwrap()
-}
-
-/// The real store, one entry of the log for each command that writes.
-#[derive(Default)]
-pub struct LoggedStore {
-    pub writer: Writer,
-    /// The sum of the costs that commands state, while a test wants it.
-    pub stated: Option<Cost>,
-    /// Takes each value after its write, if they are forced cold.
-    spill: Option<Arc<dyn Spill>>,
-}
-
-impl LoggedStore {
-    /// From now on each command finds its values on a disk.
-    pub fn force_cold(&mut self) {
-        self.writer.want_changes(true);
-        self.spill = Some(spill_in_memory());
-    }
-
-    pub fn run(&mut self, command: &Command<'_>) -> Outcome {
-        if let Some(stated) = &mut self.stated {
-            let store = self.writer.store();
-            *stated = *stated + Estimate::new(AppliedSizes(Some(&store))).next(command);
-        }
-        if !command.is_write() {
-            return self.writer.store().applied_view(NOW).read(command);
-        }
-        let index = self.writer.applied().index + 1;
-        let id = RequestId { node: NodeId(1), boot: 1, seq: index };
-        let proposal = Proposal { id, floor: index, commands: command.to_vec().into() };
-        let stamp = Stamp::new(Version(index << 8), NOW);
-        let entry = Entry { index, term: 1, payload: Payload::Batch { stamp, proposal } };
-        let applied = self.writer.apply(&entry, true);
-        if let Some(spill) = &self.spill {
-            spill_changed(&mut self.writer, &**spill);
-        }
-        match applied {
-            Ok(Applied::Done(outcomes)) => outcomes.into_iter().next().expect("one command"),
-            other => panic!("{other:?}"),
-        }
-    }
-
-    /// Applies an eventual write; true if the key existed before.
-    pub fn put_overlay(&mut self, write: &Write) -> bool {
-        let key = write.key();
-        let existed =
-            self.writer.store().overlays().newest(key).is_some_and(|record| record.is_live(NOW));
-        let expiry = write.deadline().map_or(Expiry::Never, Expiry::At);
-        match write.value() {
-            Some(value) => {
-                self.run(&Command::Set(Set { key, value, when: When::Always, get: false, expiry }));
-            }
-            None => drop(self.run(&Command::Del(Del { keys: vec![key], by: None }))),
-        }
-        existed
-    }
 }
 
 /// The way that a run of commands takes to the store.
@@ -239,6 +180,14 @@ impl FakeNode {
         self.store.borrow_mut().run(&Command::set(key, value));
     }
 
+    /// From now on each command finds its values on a disk.
+    pub fn force_cold(&self) {
+        let spill = spill_in_memory();
+        let mut store = self.store.borrow_mut();
+        store.writer.want_changes(true);
+        store.after_entry = Some(Box::new(move |writer| spill_changed(writer, &*spill)));
+    }
+
     /// All keys with their values.
     pub fn content(&self) -> BTreeMap<Vec<u8>, Option<Vec<u8>>> {
         let records = self.store.borrow().writer.store().slots.base_records();
@@ -295,7 +244,7 @@ impl FakeNode {
                 "only the stamping node gives a version"
             );
             if self.refuse.is_none() {
-                existed.push(self.store.borrow_mut().put_overlay(write));
+                existed.push(self.store.borrow_mut().stamp(write));
             }
         }
         self.note(Action::Stamp(writes.to_vec()));

@@ -225,7 +225,7 @@ fn sessions_follow_their_scripts_with_every_value_cold() {
     for script in session_scripts() {
         println!("{}", script.display());
         let mut runner = Script(Driven::new(Limits::default(), None));
-        runner.0.node.store.get_mut().force_cold();
+        runner.0.node.force_cold();
         let expected = std::fs::read_to_string(&script).unwrap();
         let found = goldenscript::generate(&mut runner, &expected).expect("the script runs");
         let (found, expected) = (without_reads(&found), without_reads(&expected));

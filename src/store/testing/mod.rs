@@ -4,5 +4,6 @@
 
 pub mod indexes;
 pub mod large_values;
+pub mod logged;
 pub mod replay;
 pub mod requests;

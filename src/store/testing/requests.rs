@@ -22,7 +22,7 @@ pub fn encoded(requests: &str) -> Vec<u8> {
     Command::from(Exec { watched: Vec::new(), commands: &commands }).to_vec()
 }
 
-fn next_entry(writer: &Writer, commands: Vec<u8>, stamp: Stamp) -> Entry {
+pub(super) fn next_entry(writer: &Writer, commands: Vec<u8>, stamp: Stamp) -> Entry {
     let index = writer.applied().index + 1;
     let id = RequestId { node: NodeId(1), boot: 1, seq: index };
     let proposal = Proposal { id, floor: index, commands: commands.into() };

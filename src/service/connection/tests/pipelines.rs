@@ -8,23 +8,18 @@ use std::time::Duration;
 use nodesync_base::clock::Now;
 use nodesync_base::rng::Rng;
 use nodesync_base::types::{
-    Failure, KeyState, Level, NodeId, Outcome, Rejected, UnixTime, Unknown, Unserved, Version,
-    Write,
+    Failure, KeyState, Level, NodeId, Outcome, Rejected, Unknown, Unserved, Version,
 };
-use nodesync_commands::{Command, Del, Exec, IncrBy, Size};
+use nodesync_commands::{Command, Exec, IncrBy, Size};
 use nodesync_protocol::{
     Job, JobEnd, JobStep, Limits, NodeRequest, Push, ReadConsistency, Reply, Tracking,
 };
-use nodesync_store::testing::requests::entry_at;
-use nodesync_store::{Applied, Writer};
+use nodesync_store::testing::logged::{LoggedStore, NOW};
 
 use super::{connect, receive};
 use crate::connection::testing::Stop;
 use crate::connection::{Connection, Next};
 use crate::node_view::RunKind;
-
-/// The node's clock. No key of these tests expires.
-const NOW: UnixTime = UnixTime(1_700_000_000_000);
 
 const LEADER: Option<NodeId> = Some(NodeId(3));
 
@@ -65,7 +60,7 @@ enum Flight {
 
 struct Model {
     connection: Connection,
-    store: Log,
+    store: LoggedStore,
     rng: Rng,
     /// The answer to all work that needs a majority, if there is none.
     refusal: Option<Unserved>,
@@ -78,34 +73,6 @@ struct Model {
     writes: usize,
     /// The number of writes that were done when each message left.
     writes_at_messages: Vec<usize>,
-}
-
-/// The real store, with one entry of the log for each command that writes.
-#[derive(Default)]
-struct Log {
-    writer: Writer,
-}
-
-impl Log {
-    fn run(&mut self, command: &Command<'_>) -> Outcome {
-        if !command.is_write() {
-            return self.writer.store().applied_view(NOW).read(command);
-        }
-        let entry = entry_at(&self.writer, command.to_vec(), NOW.0);
-        let Ok(Applied::Done(mut outcomes)) = self.writer.apply(&entry, true) else {
-            panic!("{command:?} is not applied");
-        };
-        outcomes.remove(0)
-    }
-
-    /// Applies an eventual write, and returns true if it has deleted a key.
-    fn stamp(&mut self, write: &Write) -> bool {
-        let command = match write.value() {
-            Some(value) => Command::set(write.key(), value),
-            None => Command::Del(Del { keys: vec![write.key()], by: None }),
-        };
-        self.run(&command) == Outcome::Integer(1)
-    }
 }
 
 fn open(limits: Limits) -> Connection {
@@ -150,7 +117,7 @@ impl Model {
         connection.state.set_counts_keys(rng.chance(1, 2));
         let len = if rng.chance(1, 4) { 2 << 20 } else { 1 };
         connection.set_sizes(Arc::new(move |_: &[u8]| Size::of_string(len)));
-        let mut store = Log::default();
+        let mut store = LoggedStore::default();
         store.writer.count_listeners_by(Box::new(|_| 7));
         Model {
             connection,
@@ -535,7 +502,7 @@ fn later_requests_keep_their_database_unless_its_change_is_certain() {
 fn the_log_sends_a_guessed_transaction_back_instead_of_discarding_it() {
     let changed = (&b"a"[..], KeyState::Present(Version(1)));
     let guessed = (&b"a"[..], KeyState::GUESSED);
-    let mut store = Log::default();
+    let mut store = LoggedStore::default();
     let mut run = |watched| store.run(&Command::Exec(Exec { watched, commands: &[] }));
     assert_eq!(run(vec![guessed]), Outcome::All(Vec::new()));
     assert_eq!(run(vec![changed]), Outcome::Nil);
