@@ -108,6 +108,8 @@ pub struct FakeNode {
     /// Refusal of every request, if set.
     pub refuse: Option<Unserved>,
     pub level: Level,
+    /// The end of a CLIENT PAUSE of all commands.
+    pub paused_until: Option<Now>,
     now: Cell<Now>,
     status: Status,
     log: RefCell<Vec<Action>>,
@@ -162,6 +164,7 @@ impl FakeNode {
             leader: Some(NodeId(5003)),
             refuse: None,
             level: Level::NEWEST,
+            paused_until: None,
             now: Cell::default(),
             status: replica.status(),
             log: RefCell::default(),
@@ -449,7 +452,7 @@ impl Administration for FakeNode {
     }
 
     fn paused_until(&self, _: impl Fn() -> bool) -> Option<Now> {
-        None
+        self.paused_until
     }
 
     fn has_closed_itself(&self) -> bool {
@@ -505,7 +508,7 @@ impl Monitoring for FakeNode {
 
 /// A real connection, and the node that serves it.
 pub struct Driven {
-    connection: Connection,
+    pub connection: Connection,
     pub node: FakeNode,
     pub output: Vec<u8>,
     pub closed: bool,

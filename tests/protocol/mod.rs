@@ -27,7 +27,9 @@ use std::path::PathBuf;
 
 use driven::{Action, Driven, replies, request, unbatched};
 use limits::tight;
+use nodesync::clock::Now;
 use nodesync::protocol::Limits;
+use nodesync::service::Next;
 use nodesync::types::{Consistency, Level, NodeId, Rejected, Unknown, Unserved, Version, Write};
 use proptest::prelude::*;
 
@@ -237,6 +239,26 @@ fn sessions_follow_their_scripts_with_every_value_cold() {
         }
     }
     assert!(has_cold && differences.is_empty(), "{}", differences.join("\n"));
+}
+
+/// Otherwise CLIENT PAUSE could take the client above `--max-client-memory`, and get it closed.
+#[test]
+fn a_long_write_counts_no_more_memory_during_a_pause_than_in_flight() {
+    let set = request(&[b"SET", b"k", &vec![b'v'; 1 << 20]]);
+    let [mut sent, mut paused] = [None, Some(Now(1))].map(|paused_until| {
+        let mut driven = Driven::new(Limits::default(), None);
+        driven.node.paused_until = paused_until;
+        driven.receive(&set);
+        driven
+    });
+    assert!(matches!(sent.connection.next(&sent.node), Next::Ask(_)));
+    assert!(matches!(paused.connection.next(&paused.node), Next::Wait(_)));
+    assert_eq!(paused.connection.own_bytes(), sent.connection.own_bytes());
+
+    paused.node.paused_until = None;
+    paused.serve();
+    assert_eq!(paused.output, b"+OK\r\n");
+    assert_eq!(paused.node.content()[&b"k"[..]].as_ref().map(Vec::len), Some(1 << 20));
 }
 
 /// Commands, output and final state of a connection that receives these pieces.
