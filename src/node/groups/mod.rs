@@ -11,8 +11,8 @@
 //!
 //! # The path of a forwarded write
 //!
-//! 1. `src/service/connection/waits/routing.rs:route` decodes it and finds the slots of its keys,
-//!    and `src/groups/routing/router.rs:begin_round` joins it with others into a call.
+//! 1. `src/service/connection/waits/shell_requests.rs:route` decodes it and finds the slots of its
+//!    keys, and `src/groups/routing/router.rs:begin_round` joins it with others into a call.
 //! 2. At a member of the owner, `src/groups/gateway/mod.rs:propose` checks and proposes it.
 //!    Every member does it once and keeps the outcomes (`src/store/groups/steps.rs:foreign`).
 //! 3. `src/groups/routing/router.rs:ended` gives them to the client, or resends the commands whose

@@ -21,7 +21,7 @@ use nodesync_protocol::{JobPredecessor, ReadConsistency};
 
 use super::runs::in_flight::SendPoint;
 use super::runs::phase::SentAs;
-use super::waits::{Wait, admission, reading, routing, scripting, writing};
+use super::waits::{Wait, admission, reading, scripting, writing};
 use super::{Connection, Next};
 use crate::batching::coalescer::{Coalescer, LoopClient, WHOLE_ENTRY};
 use crate::node_view::{NodeView, RunKind};
@@ -120,7 +120,7 @@ impl<C: Deref<Target = Coalescer>> Lookahead<'_, C> {
         let is_plain = (!store.has_cold() || store.plan_loads(&batch).is_none())
             && writing::chunks_of(self.conn, view, &batch, run.may_take_long()).is_none()
             && (!run.is_eventual() || view.undrained(&batch).0.is_empty())
-            && routing::unless_served(store, &batch).is_none();
+            && writing::unless_served(store, &batch).is_none();
         is_plain.then_some(batch)
     }
 

@@ -23,7 +23,7 @@ use self::first_lines::{Detection, ProtocolDetector};
 /// request is skipped, there are no words.
 #[derive(Default)]
 pub(crate) struct RequestReader {
-    /// Only [`RequestReader::consume`] may remove a request, unless the connection closes.
+    /// Only the reader consumes these bytes, so that its words and parsers stay in step with them.
     pub(super) input: InputBuffer,
     words: Vec<Span>,
     parser: Parser,

@@ -133,8 +133,7 @@ impl Connection {
             Unserved::Unknown(_) if self.runs.others().any(is_sent_write) => usize::MAX,
             Unserved::Unknown(_) => self.runs.current.writes_end(),
         };
-        self.runs
-            .current
-            .refuse(awaited.map_or(Reply::Unserved(unserved), Reply::Loading), spares_from);
+        let reply = awaited.map_or(Reply::Unserved(unserved), Reply::Loading);
+        self.runs.current.refuse(reply, spares_from);
     }
 }

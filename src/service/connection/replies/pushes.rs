@@ -113,8 +113,9 @@ impl Connection {
     #[cold]
     pub(crate) fn is_before_requests(&self) -> bool {
         // A transaction that has subscribed sends its confirmation before the first message.
-        let is_asking = self.responder.is_asking();
-        !is_asking && !self.state.closing && (self.input_len() > 0 || self.runs.owes_replies())
+        !self.responder.is_asking()
+            && !self.state.closing
+            && (self.input_len() > 0 || self.runs.owes_replies())
     }
 
     /// Like [`Connection::push`]. If the message waits for a long reply, further requests wait too.

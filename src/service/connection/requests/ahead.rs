@@ -59,12 +59,12 @@ impl Connection {
 
     /// Launches the newest run. False if that run must wait until it is the oldest.
     fn launch_newest(&mut self, now: Now) -> bool {
-        // A run with nothing but PUBLISH stays out of the log, unless a request waits after the run.
-        let holds_up = self.runs.current.has_only_messages() && !self.reader.is_empty();
+        let run = &self.runs.current;
+        // A run with nothing but PUBLISH stays out of the log, unless a request waits after it.
+        let holds_up = run.has_only_messages() && !self.reader.is_empty();
         // A scan cannot go through the log before a write, and must not see that write.
-        let may_launch = (self.runs.current.needs_majority() || holds_up)
-            && (self.runs.current.only_reads() && !holds_up
-                || !self.runs.others().any(Run::is_unlogged));
+        let may_launch = (run.needs_majority() || holds_up)
+            && (run.only_reads() && !holds_up || !self.runs.others().any(Run::is_unlogged));
         if may_launch {
             self.runs.current.launch_early(holds_up, now, self.state.node.clock);
         }

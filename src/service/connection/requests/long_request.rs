@@ -191,6 +191,11 @@ impl Connection {
         true
     }
 
+    /// Refuses a long request, because it has waited too long.
+    pub(crate) fn give_up_request(&mut self) {
+        self.drop_request(IN_USE);
+    }
+
     /// Lets the first request in the input wait for the memory to decode it, or refuses it.
     #[cold]
     pub(super) fn await_decoding(&mut self, len: usize) -> RequestStatus {
@@ -295,7 +300,7 @@ impl Connection {
 
     /// Frees the transaction and the incomplete request. Their remaining bytes are read and
     /// dropped.
-    pub(crate) fn drop_request(&mut self, reason: &'static str) {
+    fn drop_request(&mut self, reason: &'static str) {
         self.long.release();
         // A short request after MULTI may be EXEC itself, which must end the transaction.
         let is_short = self.transaction.is_open() && self.reader.announced_len() < STEP_BYTES;

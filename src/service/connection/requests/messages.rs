@@ -66,8 +66,8 @@ impl Connection {
             return messages;
         }
         let len = self.transaction.queued_len();
-        // A script's messages are sent when the entry is applied, so the entry must carry earlier ones
-        // too.
+        // A script's messages are sent when the entry is applied, so the entry must carry earlier
+        // ones too.
         let mut later = self.transaction.items().iter().skip_while(|item| !item.publishes());
         let precedes_script = later.any(|item| matches!(item, QueuedItem::Script(..)));
         if precedes_script && self.state.node.level.rules().orders_messages

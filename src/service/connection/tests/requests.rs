@@ -75,7 +75,7 @@ fn replies(input: &str, read_len: usize) -> String {
     let mut input = input.as_bytes();
     loop {
         match connection.next_without_node() {
-            Stop::Memory => connection.drop_request(IN_USE),
+            Stop::Memory => connection.give_up_request(),
             Stop::Next(Next::Flush) => {}
             Stop::Next(Next::Read) if input.is_empty() => {
                 return String::from_utf8(connection.output().take()).unwrap();

@@ -13,7 +13,6 @@ use nodesync_store::Store;
 
 use super::{Wait, must_await_progress, waiting_time};
 use crate::completion::ClientAnswer;
-use crate::connection::requests::long_request::IN_USE;
 use crate::connection::runs::run::Run;
 use crate::connection::{Connection, Next};
 use crate::node_view::{NodeView, RunKind, is_level_awaited};
@@ -250,7 +249,7 @@ pub(crate) fn await_memory(conn: &mut Connection, view: &impl NodeView) -> Optio
     }
     view.end_wait();
     if !is_reserved {
-        conn.drop_request(IN_USE);
+        conn.give_up_request();
     }
     conn.begin_wait(Wait::Idle)
 }

@@ -16,7 +16,7 @@
 //! | `node_requests` | chooses the wait of a command that only the node can answer |
 //! | `popping`, `searching`, `events`, `exchange` | the results of such commands |
 //! | `rdb`, `psync` | the pieces of an RDB file, and the stream for a replica of Redis |
-//! | `shell_requests`, `routing`, `retrying` | the final answer to a wait's request |
+//! | `shell_requests`, `retrying` | the final answer to a wait's request |
 
 pub mod admission;
 pub mod cold_window;
@@ -30,7 +30,6 @@ mod read_pass;
 pub mod read_tasks;
 pub mod reading;
 pub mod retrying;
-pub mod routing;
 pub mod scripting;
 mod searching;
 mod shell_requests;

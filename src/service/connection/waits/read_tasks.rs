@@ -73,7 +73,6 @@ impl ReadTasks {
         &mut self,
         run: &Run,
         view: &impl NodeView,
-
         position: ReadPosition<'_>,
         may_wait: bool,
     ) -> Result<Vec<ReaderJob>, Shortage> {

@@ -41,7 +41,6 @@ pub(crate) enum ReadWait {
 /// A walk through the store, with the store's revisions at its start.
 pub(crate) struct RunningWalk {
     walk: Walk,
-
     layout_revision: u64,
     copy_revision: u64,
     /// The deadline of the wait for working memory, if an earlier attempt has lacked memory.
@@ -124,7 +123,6 @@ impl ReadWait {
         &mut self,
         conn: &mut Connection,
         view: &impl NodeView,
-
         may_wait: bool,
     ) -> Option<Option<Next>> {
         let store = view.store();
@@ -206,7 +204,6 @@ impl ReadWait {
         &mut self,
         conn: &mut Connection,
         view: &impl NodeView,
-
         position: ReadPosition<'_>,
         may_wait: bool,
     ) -> (Option<Next>, Vec<ReaderJob>) {
@@ -230,7 +227,6 @@ impl ReadWait {
         conn: &mut Connection,
         view: &impl NodeView,
         shortage: Shortage,
-
         until: Now,
     ) -> Option<Next> {
         // The last attempt may use the whole budget. If clients that do not read hold the rest,

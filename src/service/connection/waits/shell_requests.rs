@@ -5,10 +5,11 @@
 
 use nodesync_base::types::{Index, Rejected};
 use nodesync_commands::Command;
+use nodesync_store::Store;
 
+use super::Wait;
 use super::retrying::Retry;
 use super::writing::{self, WriteWait};
-use super::{Wait, routing};
 use crate::batching::coalescer::WHOLE_ENTRY;
 use crate::cold::write_loads::{Loading, WriteLoads};
 use crate::completion::ClientAnswer;
@@ -16,7 +17,7 @@ use crate::connection::caching::NO_OWN_ENTRIES;
 use crate::connection::runs::in_flight::is_sent_back;
 use crate::connection::runs::phase::SentAs;
 use crate::connection::{Connection, Next};
-use crate::forwarding::forwarded::ForwardedRequest;
+use crate::forwarding::forwarded::{ForwardedRequest, RoutedCommand};
 use crate::node_view::NodeView;
 use crate::shell::Request;
 
@@ -43,7 +44,7 @@ impl Connection {
         // A write with pending states is never forwarded. If a slot has just left, the log sends
         // the write back.
         if store.has_groups() && !self.has_pending_states() {
-            request = routing::route(self, store, request);
+            request = self.route(store, request);
         }
         let has_withheld = self.loads.as_ref().is_some_and(|loads| loads.has_withheld());
         // Later runs can follow only a request that stands for its whole run.
@@ -56,9 +57,45 @@ impl Connection {
         Some(request)
     }
 
+    /// Returns the request itself, or its forwarded form if another group owns its keys. This check
+    /// is only a shortcut: the log sends back the commands whose slots have moved, and those are
+    /// forwarded too.
+    fn route(&mut self, store: &Store, request: Request) -> Request {
+        let mut forwarded = match request {
+            Request::Write(batch) => {
+                let Some(mut commands) = writing::unless_served(store, &batch) else {
+                    return Request::Write(batch);
+                };
+                // The outcomes of a first attempt become replies, which the other group may encode.
+                if let Some(done) = self.first_attempt().map(WriteWait::commands_done) {
+                    RoutedCommand::set_renderings(&mut commands, self.renderings().skip(done));
+                }
+                ForwardedRequest::Write(commands)
+            }
+            Request::Stamp(writes) if !store.groups.serves_writes(&writes) => {
+                ForwardedRequest::Stamp(writes)
+            }
+            Request::Forwarded(forwarded) => forwarded,
+            request => return request,
+        };
+        // This node hears of no change in another group, so it could not invalidate the keys.
+        self.forbid_caching();
+        // The run's later reads must be newer than its effects in another group.
+        self.has_read_index = false;
+        // Mark the *piggybacked* commands: eventual commands that go through the log only because
+        // they follow a logged write.
+        if matches!(self.first_attempt(), Some(WriteWait::Whole(_))) {
+            let positions = self.note_forwarded();
+            if !positions.is_empty() {
+                forwarded = ForwardedRequest::Piggybacked(Box::new(forwarded), positions);
+            }
+        }
+        Request::Forwarded(forwarded)
+    }
+
     /// The wait of a run with a write, unless some of its commands are being retried.
     #[inline]
-    pub(super) fn first_attempt(&self) -> Option<&WriteWait> {
+    fn first_attempt(&self) -> Option<&WriteWait> {
         match &self.wait {
             Wait::Write(write) if self.retry.is_none() => Some(write),
             _ => None,

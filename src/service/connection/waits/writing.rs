@@ -6,15 +6,15 @@
 
 use bytes::Bytes;
 use nodesync_base::types::{Index, Outcome, Rejected, Unserved};
-use nodesync_store::AppliedSizes;
+use nodesync_store::{AppliedSizes, Store};
 
 use super::retrying::{all_grow, sent_back};
-use super::routing::unless_served;
 use super::{Wait, waiting_time};
 use crate::chunks::StampChunks;
 use crate::completion::ClientAnswer;
 use crate::connection::runs::in_flight::is_sent_back;
 use crate::connection::{Connection, Next};
+use crate::forwarding::forwarded::RoutedCommand;
 use crate::node_view::{AwaitedEntry, NodeView, RunKind, Signal};
 use crate::shell::Request;
 use crate::tracking::ChangeSource;
@@ -160,6 +160,11 @@ pub(crate) fn chunks_of(
     let (sizes, memory) = (AppliedSizes(Some(view.store())), &conn.limits().working_memory);
     let chunks = WriteChunks::by_work(commands, sizes, has_undrained, memory);
     (!chunks.is_one_short_entry(commands.len())).then(|| Box::new(chunks))
+}
+
+/// Decodes a batch that must be forwarded. `None` if this group serves all of its commands.
+pub(crate) fn unless_served(store: &Store, batch: &Bytes) -> Option<Vec<RoutedCommand>> {
+    store.groups.hold_layout().and_then(|layout| RoutedCommand::unless_served(&layout, batch))
 }
 
 /// Ends a run with the outcomes of all its commands.
