@@ -43,6 +43,9 @@ use crate::state::queues::{ApplyJob, SnapshotHold, SnapshotWork};
 use crate::state::shared::Shared;
 use crate::threading::stop::Fatal;
 
+/// The store is measured at the latest after entries of `maxmemory` divided by this.
+const UNMEASURED_PART: u64 = 64;
+
 /// The warning about the writes that [`Counters::late`](nodesync_store::Counters::late) counts.
 const LATE_WRITES: &str = "Eventual writes to missing keys were refused, because they are older \
     than a flush or than purged tombstones. INFO counts them as eventual_late_writes";
@@ -140,8 +143,7 @@ struct Applier<'a> {
     layout_news: LayoutWatch,
     /// Whether keys can be evicted, as last reported to the replica.
     evictable: Evictable,
-    /// The bytes of the entries since the last call of `renew_index_window` that measured the
-    /// store.
+    /// The bytes of the entries since `measure_if_due` last measured the store.
     unmeasured_bytes: u64,
 }
 
@@ -245,7 +247,7 @@ impl<'a> Applier<'a> {
                     // Do this before the answers: a client's write after CONFIG SET must not get
                     // OOM.
                     self.note_evictable();
-                    self.renew_index_window(&entries);
+                    self.measure_if_due(&entries);
                     core.applied(&mut self.done);
                     self.shared.sweep.applied(&self.shared.store);
                     core.waits.changed();
@@ -317,17 +319,20 @@ impl<'a> Applier<'a> {
         }
     }
 
-    /// Measures the store before the entries have used up the write window of the indexes: the
-    /// bytes that the replica admits per measurement. Otherwise writes would wait for the next
-    /// heartbeat, however fast the indexes are.
-    fn renew_index_window(&mut self, entries: &[Entry]) {
-        if !self.writer.has_indexes() {
-            return;
-        }
+    /// Measures the store after many bytes of entries, so that fast writers need not wait for the
+    /// next heartbeat's measurement.
+    ///
+    /// The replica counts each unmeasured byte as new data, even if it only overwrites a key. It
+    /// would refuse writes as OOM, or hold them back once they fill the indexes' write window.
+    fn measure_if_due(&mut self, entries: &[Entry]) {
+        let store = &self.shared.store;
+        let for_memory = Some(store.memory.max() / UNMEASURED_PART).filter(|bytes| *bytes > 0);
+        let window = self.writer.has_indexes().then(|| store.index_write_window()).flatten();
+        let for_indexes = window.map(|window| window.bytes / 4);
+        let Some(bytes_max) = [for_memory, for_indexes].into_iter().flatten().min() else { return };
         self.unmeasured_bytes +=
             entries.iter().map(|entry| entry.encoded_len() as u64).sum::<u64>();
-        let window = self.shared.store.index_write_window();
-        if window.is_some_and(|window| self.unmeasured_bytes >= window.bytes / 4) {
+        if self.unmeasured_bytes >= bytes_max {
             self.unmeasured_bytes = 0;
             self.shared.core.step([self.shared.measure_store()]);
         }

@@ -59,6 +59,15 @@ fn unions_of_many_clients_stop_at_the_bound_of_the_smallest_node() {
 }
 
 #[test]
+fn a_half_full_node_takes_many_times_its_limit_in_overwrites_between_two_heartbeats() {
+    let _shared = shared();
+    let flags = ["--maxmemory=8mb", "--heartbeat-interval=2000", "--election-timeout=10000"];
+    let cluster = Cluster::start(1, &flags);
+    let (mut client, value) = (cluster.nodes[0].resp(), "x".repeat(100_000));
+    (0..400).for_each(|at| client.set(&format!("key{}", at % 40), &value));
+}
+
+#[test]
 fn a_transaction_or_a_script_that_would_pass_the_hard_limit_does_nothing() {
     let _shared = shared();
     let groups = Groups::halved([1, 1], &["--maxmemory", "8mb"]);

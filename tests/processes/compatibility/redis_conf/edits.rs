@@ -120,16 +120,9 @@ fn the_feed_gives_way_to_a_maxmemory_that_a_start_refuses() {
     let (code, said) = outcome(by_file(&cluster, "feed-memory 16mb\nmaxmemory 16mb"));
     assert!(code == Some(78) && said.contains("leaves no memory"), "{said}");
     let mut client = start(&mut cluster, "feed-memory 16mb");
-    let set = format!("SET key {}", "x".repeat(100_000));
+    let value = "x".repeat(100_000);
     let feed_after_20_mb = |client: &mut Resp| {
-        // Under a limit of a few megabytes, the log may fill the memory until the next snapshot.
-        for _ in 0..200 {
-            eventually("the node takes the write", SOON, || {
-                let reply = ask(client, &set);
-                assert!(reply.error().is_none_or(|text| text.starts_with("OOM")), "{reply:?}");
-                reply.is_ok().then_some(())
-            });
-        }
+        (0..200).for_each(|_| client.set("key", &value));
         client.info("used_memory_feed").parse::<usize>().unwrap()
     };
     assert!(feed_after_20_mb(&mut client) > 15 << 20);

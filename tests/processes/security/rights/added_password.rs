@@ -40,11 +40,7 @@ pub fn assert_closed(node: &Node) {
 
 #[track_caller]
 fn wait_until_open(node: &Node) {
-    // A change of the users closes the connections that have begun under the former ones.
-    let is_served = || {
-        let replies = anonymous(node).pipeline(&[vec!["SET", "anonymous", "yes"]]).ok()?;
-        replies[0].is_ok().then_some(())
-    };
+    let is_served = || ask(&mut anonymous(node), "SET anonymous yes").is_ok().then_some(());
     eventually("a client needs no password", SOON, is_served);
     assert_eq!(anonymous(node).info("requirepass_waived"), "yes");
 }
