@@ -39,10 +39,12 @@ impl ConnState {
         self.users_revision = revision;
         if users.are_known() != self.knows_users {
             self.knows_users = !self.knows_users;
-            // A login so far has used the node's own password, which the cluster's user may not
-            // accept.
-            self.closing |= self.profile.is_authenticated && self.server_info.password.is_some();
+            let had_login = self.profile.is_authenticated && self.server_info.password.is_some();
+            let was_default = self.profile.user.name() == Users::DEFAULT;
             self.log_out();
+            // A login so far has used the node's own password, which the cluster's user may not
+            // accept. But a client of a `default` that needs no password loses nothing.
+            self.closing |= had_login && !(was_default && self.profile.is_authenticated);
             return self.log_in_by_certificate();
         }
         let users = users.get();
@@ -118,10 +120,10 @@ fn keeps_tracking(user: &User, former: &User) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use nodesync_base::types::NodeId;
+    use nodesync_base::types::{Index, NodeId};
 
     use super::*;
-    use crate::ServerInfo;
+    use crate::{Password, ServerInfo};
 
     /// A new connection and RESET both call `log_out` some time after they have read the users.
     #[test]
@@ -133,5 +135,36 @@ mod tests {
         conn.log_out();
         conn.follow_users();
         assert!(conn.knows_users && !conn.is_limited && !conn.closing);
+    }
+
+    /// An anonymous client of a node with a password, which has recovered an opened `default`, and
+    /// does not know yet whether its users are current.
+    fn early_client() -> ConnState {
+        let mut info = ServerInfo::new(NodeId(1), "1");
+        info.password = Some(Password::new(b"secret"));
+        change_default(&info, "nopass");
+        info.access.users.wait_for(Index::MAX);
+        let conn = ConnState::new(1, Arc::new(info));
+        assert!(conn.profile.is_authenticated && !conn.knows_users);
+        conn
+    }
+
+    fn change_default(info: &ServerInfo, rule: &str) {
+        info.access.users.change(|users| {
+            let node = info.password_digest();
+            let rules = users.rules_to_log(Users::DEFAULT, &[rule.as_bytes()], node).unwrap();
+            users.change(Users::DEFAULT, rules.iter().map(Vec::as_slice)).unwrap();
+        });
+    }
+
+    #[test]
+    fn an_early_client_stays_only_if_the_current_default_still_needs_no_password() {
+        for (rule, must_close) in [("nopass", false), ("resetpass", true)] {
+            let mut conn = early_client();
+            change_default(&conn.server_info, rule);
+            conn.server_info.access.users.complete();
+            conn.follow_users();
+            assert_eq!((conn.closing, conn.profile.is_authenticated), (must_close, !must_close));
+        }
     }
 }
