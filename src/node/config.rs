@@ -307,7 +307,8 @@ mod tests {
             ("5000 --maxmemory-policy 16:allkeys-lru", "no database 16"),
             ("5000 --max-backlog 2gb", "at most 1gb"),
             ("5000 --max-clock-offset 0", "must not be 0"),
-            ("5000 --requirepass-file /nowhere/at/all", "/nowhere/at/all"),
+            ("5000 --requirepass-file /etc/nowhere/at/all", "/etc/nowhere/at/all"),
+            ("5000 --requirepass-file /Qx7/Tz9=", "the password file: it does not exist"),
         ];
         for (line, wanted) in cases {
             let error = config(line).unwrap_err();

@@ -119,6 +119,11 @@ fn read_secrets(file: &Path) -> Result<String, String> {
         }
         _ if looks_like_a_path(file) => format!("cannot read {}: {error}", file.display()),
         // The file name may be the secret itself, so do not quote it.
+        _ if file.is_absolute() => {
+            "cannot read the password file: it does not exist (give the name of a file, not the \
+             password)"
+                .into()
+        }
         _ => {
             let here = std::env::current_dir().unwrap_or_default();
             format!(
@@ -132,11 +137,10 @@ fn read_secrets(file: &Path) -> Result<String, String> {
     text.map_err(|_| format!("cannot read {}: it is not UTF-8 text", file.display()))
 }
 
-/// True if this is a file in a named directory that exists or is absolute. A random password may
-/// contain slashes too, but rarely begins with one.
+/// True if the path leads through a named directory that exists. Slashes alone prove nothing: a
+/// password in Base64 has them too.
 fn looks_like_a_path(file: &Path) -> bool {
-    let dir = file.parent().unwrap_or(Path::new(""));
-    dir.file_name().is_some() && (dir.is_absolute() || dir.is_dir())
+    file.ancestors().skip(1).any(|dir| dir.file_name().is_some() && dir.is_dir())
 }
 
 /// Removes the secrets from clap's error about the command line `words`.

@@ -163,7 +163,7 @@ fn mistakes_on_the_command_line_are_named() {
         ("--spawn 3 --faults none,kill", "stands alone"),
         ("--spawn 3 --faults move", "does not go with --groups 1"),
         ("--spawn 3 --clients 0", "--clients"),
-        ("--spawn 3 --requirepass-file /nowhere/at/all", "/nowhere/at/all"),
+        ("--spawn 3 --requirepass-file /etc/nowhere/at/all", "/etc/nowhere/at/all"),
     ];
     for (line, wanted) in cases {
         let (code, _, lines) = run(line);

@@ -182,7 +182,7 @@ fn one_attempt_names_the_problems_of_lines_flags_and_files() {
         ("backup-every 1h", "--backup-dir"),
         ("databases 1000", "--databases must"),
         ("io-threads 100", "io-threads"),
-        ("requirepass-file /no/password", "/no/password"),
+        ("requirepass-file /etc/no/password", "/etc/no/password"),
         ("aclfile none.acl", "none.acl"),
         ("tls-cert-file no.pem\ntls-key-file no.pem\ntls-auth-clients no", "no.pem"),
         ("preload none.rdb", "none.rdb"),
