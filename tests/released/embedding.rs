@@ -177,6 +177,44 @@ fn a_program_serves_a_client_of_its_own_front_end() {
     node.stop().unwrap();
 }
 
+/// Sends a command, and steps the client until it wants more input or closes.
+fn serve(client: &mut node::InboxClient, words: &[&str]) -> (InboxNext, Vec<u8>) {
+    let (sender, answers) = channel();
+    let inbox: Arc<dyn Inbox> = Arc::new(ChannelInbox(sender));
+    let mut request = Vec::new();
+    encode(words, &mut request);
+    client.space()[..request.len()].copy_from_slice(&request);
+    client.filled(request.len());
+    loop {
+        match client.step(&inbox) {
+            InboxNext::Flush => {}
+            InboxNext::Answer(_) => {
+                let (ticket, answer) = answers.recv_timeout(SOON).unwrap();
+                client.answered(ticket, answer);
+            }
+            next => return (next, client.take_output()),
+        }
+    }
+}
+
+#[test]
+fn a_blocked_client_of_another_front_end_times_out_and_can_be_killed() {
+    let (_alone, dir) = (alone(), tempfile::tempdir().unwrap());
+    let node = Node::start(single_node(dir.path()), Arc::default()).unwrap();
+    connect(&node);
+    let [mut client, mut admin] =
+        [1, 2].map(|port| node.external_client(SocketAddr::from(([127, 0, 0, 1], port))).unwrap());
+    let timed_out = serve(&mut client, &["BLPOP", "list", "0.01"]);
+    assert_eq!(timed_out, (InboxNext::Read, b"*-1\r\n".to_vec()));
+
+    let (sender, ended) = channel();
+    std::thread::spawn(move || sender.send(serve(&mut client, &["BLPOP", "list", "0"])));
+    assert_eq!(serve(&mut admin, &["CLIENT", "KILL", "127.0.0.1:1"]).1, b"+OK\r\n");
+    assert_eq!(ended.recv_timeout(SOON).unwrap(), (InboxNext::Close, Vec::new()));
+    drop(admin);
+    node.stop().unwrap();
+}
+
 /// The other documented items. Nothing calls them: they only have to compile.
 const _: fn() = || {
     let _ = (Node::external_front_end, node::process_bytes, heap::prepare, heap::arena_reserve);

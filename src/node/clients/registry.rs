@@ -389,7 +389,7 @@ impl ConnectedClient {
                 let _ = socket.upgrade().map(|socket| socket.shutdown(Shutdown::Both));
                 thread.unpark();
             }
-            (None, None) => {}
+            (None, None) => self.wake(),
         }
     }
 

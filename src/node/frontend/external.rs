@@ -133,6 +133,9 @@ impl ExternalClient {
     pub fn step(&mut self) -> ExternalNext {
         let turn = TurnTime::begin(&self.shared);
         loop {
+            if self.client.is_evicted() {
+                return ExternalNext::Close;
+            }
             let answer = self.take_answer(turn.now);
             let view = ClientView { shared: &self.shared, client: &self.client, turn };
             let wait = |until: Option<Now>| {

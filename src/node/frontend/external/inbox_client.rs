@@ -8,7 +8,8 @@
 
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::time::Instant;
+use std::thread;
+use std::time::{Duration, Instant};
 
 use nodesync_service::{Answer, Connection, Inbox, Next, ReplyTo, RequestHandle, Ticket};
 
@@ -17,6 +18,10 @@ use crate::frontend::socket_rules::leave;
 use crate::frontend::view::{ClientView, TurnTime};
 use crate::state::admission::new_connection;
 use crate::state::shared::Shared;
+
+/// The pause between two polls of a wait. It is short, because each script waits too. But without
+/// it, a blocking command would take a whole processor.
+const POLL_INTERVAL: Duration = Duration::from_micros(100);
 
 /// A client whose answers go to an inbox of its caller. Dropping it ends the client.
 pub struct InboxClient {
@@ -73,9 +78,9 @@ impl InboxClient {
     /// Does all work that needs no waiting, then passes the next request to the core. The answer
     /// goes to `inbox`, possibly before this returns.
     pub fn step(&mut self, inbox: &Arc<dyn Inbox>) -> InboxNext {
-        let turn = TurnTime::begin(&self.shared);
-        let view = ClientView { shared: &self.shared, client: &self.client, turn };
-        loop {
+        while !self.client.is_evicted() {
+            let turn = TurnTime::begin(&self.shared);
+            let view = ClientView { shared: &self.shared, client: &self.client, turn };
             match self.connection.next(&view) {
                 Next::Read => {
                     self.connection.rest(&view);
@@ -89,7 +94,10 @@ impl InboxClient {
                 Next::Delay(_) | Next::ReadFor(_) => {}
                 // The caller cannot be woken, so poll. Wake the thread that runs Lua scripts
                 // meanwhile.
-                Next::Wait(_) | Next::WaitWhileOpen(_) => self.shared.scripts.call(),
+                Next::Wait(_) | Next::WaitWhileOpen(_) => {
+                    self.shared.scripts.call();
+                    thread::sleep(POLL_INTERVAL);
+                }
                 Next::Ask(request) => {
                     self.ticket += 1;
                     let deadline = turn.now + self.shared.config.request_timeout;
@@ -100,6 +108,7 @@ impl InboxClient {
                 }
             }
         }
+        InboxNext::Close
     }
 
     /// Passes an answer to the client. Drops an answer to an earlier or a cancelled request.
