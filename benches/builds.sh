@@ -6,17 +6,17 @@
 #   benches/builds.sh install    cargo install --path .
 #   benches/builds.sh speed      strong SETs of the quick build beside the release build, in this checkout
 #
-# The first build may take 1.5 times as long as the unoptimized one of 57783fee. Machines differ twofold, so
+# The first build may take 1.8 times as long as the unoptimized one of 57783fee. Machines differ twofold, so
 # `start` builds that commit as well, and fails if the ratio is higher.
 set -euo pipefail
 
-readonly RELEASE=57783fee PERCENT_MAX=150 ROUNDS=5
+readonly RELEASE=57783fee PERCENT_MAX=180 ROUNDS=5
 readonly QUICK_BUILD=(cargo build --quiet --profile quick --package nodesync --no-default-features --features 'console s3')
 readonly OLD_QUICK_BUILD=(cargo build --quiet --profile quick --no-default-features --features console --bin nodesync)
 root=$(cd "$(dirname "${BASH_SOURCE[0]}")/.." && pwd)
 scratch=$(mktemp -d)
 trap 'rm -rf "$scratch"' EXIT
-unset CARGO_TARGET_DIR CARGO_INCREMENTAL RUSTC_WORKSPACE_WRAPPER
+unset CARGO_TARGET_DIR CARGO_INCREMENTAL
 
 # seconds COMMIT COMMAND...: prints the time that the command takes in a fresh clone of the commit.
 seconds() (

@@ -30,7 +30,7 @@ pub fn build(source: &Path, tag: &str, arguments: &[&str]) -> PathBuf {
     cargo.args(["build", "--quiet", "--bin", "nodesync", "--examples"]).args(arguments);
     // Only the finished program goes to the target directory.
     cargo.env("CARGO_TARGET_DIR", &target).env("CARGO_BUILD_BUILD_DIR", scratch.parent().unwrap());
-    // `.cargo/optimize` would triple the time of this build.
+    // Releases up to 0.4.0 optimize through a wrapper, which would triple the time of this build.
     cargo.env("RUSTC_WORKSPACE_WRAPPER", "");
     // Cargo sets these for a test, and ring's build script runs again when one of them changes.
     let prefixes = ["CARGO_PKG_", "CARGO_MANIFEST_", "OUT_DIR"];
