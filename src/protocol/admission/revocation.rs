@@ -41,6 +41,8 @@ impl ConnState {
             self.knows_users = !self.knows_users;
             let had_login = self.profile.is_authenticated && self.server_info.password.is_some();
             let was_default = self.profile.user.name() == Users::DEFAULT;
+            // The client may have subscribed with the rights of outdated users.
+            self.closing |= self.profile.is_ended_by(&users.get());
             self.log_out();
             // A login so far has used the node's own password, which the cluster's user may not
             // accept. But a client of a `default` that needs no password loses nothing.
@@ -158,13 +160,19 @@ mod tests {
     }
 
     #[test]
-    fn an_early_client_stays_only_if_the_current_default_still_needs_no_password() {
-        for (rule, must_close) in [("nopass", false), ("resetpass", true)] {
+    fn an_early_client_stays_only_if_the_current_default_allows_all_that_it_does() {
+        for (rule, channels, must_close) in [
+            ("nopass", 1, false),
+            ("resetpass", 0, true),
+            ("resetchannels", 0, false),
+            ("resetchannels", 1, true),
+        ] {
             let mut conn = early_client();
+            conn.profile.topics[0] = channels;
             change_default(&conn.server_info, rule);
             conn.server_info.access.users.complete();
             conn.follow_users();
-            assert_eq!((conn.closing, conn.profile.is_authenticated), (must_close, !must_close));
+            assert_eq!(conn.closing, must_close, "{rule} with {channels} subscriptions");
         }
     }
 }
