@@ -47,7 +47,8 @@ impl CachePolicy {
         needed_after: Option<Index>,
     ) -> CachePolicy {
         CachePolicy {
-            cache_bytes: settings.log_cache_bytes,
+            // The cache counts against `maxmemory`, and must not fill a small node.
+            cache_bytes: settings.log_cache_bytes.min(log_bytes_max),
             lagging_bytes: settings
                 .log_cache_bytes
                 .saturating_mul(LAGGING_CACHES)
