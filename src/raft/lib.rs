@@ -14,6 +14,7 @@
 
 #![warn(clippy::unwrap_used)]
 
+mod checksum;
 pub mod replica;
 #[cfg(any(test, feature = "test-support"))]
 pub mod testing;

@@ -356,6 +356,7 @@ impl<'a> Applier<'a> {
     }
 
     /// Tells the writer which changes to record for the present subscribers, and returns those.
+    #[inline(always)]
     fn subscribe(&mut self) -> Subscribers {
         let Shared { core, pubsub, feed, store, groups, .. } = self.shared;
         let wanted = Subscribers {

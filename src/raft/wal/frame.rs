@@ -425,7 +425,7 @@ fn hasher(place: Place, offset: usize) -> crc32fast::Hasher {
     bytes[..8].copy_from_slice(&place.log_id.to_le_bytes());
     bytes[8..16].copy_from_slice(&place.segment.to_le_bytes());
     bytes[16..].copy_from_slice(&(offset as u64).to_le_bytes());
-    let mut hasher = crc32fast::Hasher::new();
+    let mut hasher = crate::checksum::hasher();
     hasher.update(&bytes);
     hasher
 }

@@ -195,7 +195,7 @@ pub(super) fn frame(out: &mut Vec<u8>, body: impl FnOnce(&mut Vec<u8>)) {
     body(out);
     let content = &out[start + HEAD_LEN..];
     let len = u32::try_from(content.len()).expect("limits keep every frame below 4 GiB");
-    let checksum = crc32fast::hash(content);
+    let checksum = crate::checksum::of(content);
     out[start..start + 4].copy_from_slice(&len.to_le_bytes());
     out[start + 4..start + HEAD_LEN].copy_from_slice(&checksum.to_le_bytes());
 }

@@ -180,5 +180,5 @@ impl LongFrame {
 }
 
 fn check(checksum: u32, body: &[u8]) -> Result<(), FrameError> {
-    if crc32fast::hash(body) == checksum { Ok(()) } else { Err(FrameError::Checksum) }
+    if crate::checksum::of(body) == checksum { Ok(()) } else { Err(FrameError::Checksum) }
 }

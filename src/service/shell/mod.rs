@@ -268,9 +268,13 @@ impl Shell {
     /// resend them to each new leader, so call this before anything that may send.
     #[inline]
     fn drop_cancelled(&mut self, now: Now) {
-        if self.cancellable.is_empty() || now < self.cancel_check_at {
-            return;
+        if !self.cancellable.is_empty() && now >= self.cancel_check_at {
+            self.check_cancellable(now);
         }
+    }
+
+    #[cold]
+    fn check_cancellable(&mut self, now: Now) {
         self.cancel_check_at = now + CANCEL_CHECK_INTERVAL;
         for handle in mem::take(&mut self.cancellable) {
             let Some(reply_to) = self.waiting.get(&handle).cloned() else { continue };

@@ -117,7 +117,7 @@ impl RunQueue {
 
     /// Notes that the run at this position has sent a request. `count` and `follows` go into its
     /// [`Requester`]. The answer to an earlier request of that run will be ignored.
-    #[inline]
+    #[inline(always)]
     pub fn note_sent(&mut self, at: usize, way: SentAs, count: usize, follows: bool) {
         let tag = self.chain.latest.tag.wrapping_add(1);
         self.chain.latest = Requester { count, tag, follows, ..self.chain.latest };

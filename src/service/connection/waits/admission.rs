@@ -45,7 +45,7 @@ pub(super) enum Hold {
 }
 
 impl Hold {
-    #[inline]
+    #[inline(always)]
     fn of(
         conn: &Connection,
         view: &impl NodeView,

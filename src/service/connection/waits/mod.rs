@@ -119,7 +119,7 @@ impl Wait {
     }
 
     /// Continues the wait.
-    #[inline]
+    #[inline(always)]
     fn poll(&mut self, conn: &mut Connection, view: &impl NodeView) -> Option<Next> {
         match self {
             Wait::Launched => self.begin_run(conn, view),
@@ -151,7 +151,7 @@ impl Wait {
     }
 
     /// Takes the answer to the wait's request. The next request comes only from the next poll.
-    #[inline]
+    #[inline(always)]
     fn take(
         &mut self,
         conn: &mut Connection,
@@ -176,7 +176,7 @@ impl Wait {
     }
 
     /// Begins the wait of the launched run, unless the node holds it back.
-    #[inline]
+    #[inline(always)]
     fn begin_run(&mut self, conn: &mut Connection, view: &impl NodeView) -> Option<Next> {
         let mut read = match conn.run().kind() {
             RunKind::Write => {
@@ -196,7 +196,7 @@ impl Wait {
         next
     }
 
-    #[inline]
+    #[inline(always)]
     fn begin_write(
         &mut self,
         conn: &mut Connection,
