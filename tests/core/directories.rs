@@ -7,8 +7,8 @@ use nodesync::replica::{
     Recovered, RoleName, Standing, Unusable, WalRecord,
 };
 use nodesync::types::{
-    Entry, Founding, Index, Level, Members, NodeId, Payload, Rejected, RequestId, SnapshotMeta,
-    Term,
+    Entry, Founding, Index, Level, MemberChange, Members, NodeId, Payload, Rejected, RequestId,
+    SnapshotMeta, Term,
 };
 
 use super::test_replica::{LEADER, PEER, TestReplica, VOTER};
@@ -189,6 +189,28 @@ fn a_peer_of_another_founding_is_turned_away_and_a_majority_of_them_stops_the_no
     // A node that knows no cluster id yet is not turned away, and turns nobody away.
     let young = Greeting { founding: None, ..greeting() };
     assert_eq!(node.replica.objection(PEER, &young), None);
+}
+
+#[test]
+fn a_node_stops_as_removed_only_if_the_list_without_it_cannot_be_from_before_its_addition() {
+    let founders = Members::founders(&[VOTER, PEER, LEADER]);
+    let without_it = founders.after(&MemberChange::Remove(VOTER)).unwrap();
+    let stops = |node: &mut TestReplica, peer, members: &Members| {
+        node.step(Input::Greeted {
+            peer,
+            greeting: Greeting { members: members.clone(), ..greeting() },
+        });
+        node.step(Input::Removed(peer));
+        node.unusable == Some(Unusable::Removed(VOTER))
+    };
+    let node = &mut follower();
+    assert!(!stops(node, PEER, &Members::founders(&[PEER, LEADER])), "the peer knows no more");
+    assert!(stops(node, PEER, &without_it));
+
+    let hard = HardState { standing: Standing::CatchingUp, ..hard(1) };
+    let learner = &mut TestReplica::new(VOTER, Recovered { hard, ..Recovered::default() });
+    assert!(!stops(learner, PEER, &without_it), "this peer may have missed a later addition");
+    assert!(stops(learner, LEADER, &without_it));
 }
 
 #[test]

@@ -11,7 +11,7 @@ use super::Replica;
 use crate::replica::members::greeting::Objection;
 use crate::replica::members::joining::Joining;
 use crate::replica::members::member_changes::{ChangePlanner, ListVerdict};
-use crate::replica::{Cause, Effects, Event, Greeting, Newcomer, Standing, Unusable};
+use crate::replica::{Cause, Effects, Event, Greeting, Newcomer, Standing};
 
 impl Replica {
     pub(super) fn planner(&self) -> ChangePlanner<'_> {
@@ -142,10 +142,10 @@ impl Replica {
         }
     }
 
-    /// Takes in that `peer` knows a later list of members without this node.
+    /// Takes in that `peer` knows a list of members without this node.
     pub(super) fn removed(&mut self, peer: NodeId, effects: &mut Effects) {
         if self.peers.contains(peer) {
-            effects.unusable.get_or_insert(Unusable::Removed(self.settings.id));
+            self.greetings.meet_removal(peer, &self.raft, effects);
         }
     }
 

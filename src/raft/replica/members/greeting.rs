@@ -45,7 +45,7 @@
 //! have all lost their memory too; a process that is itself set back, with its machine's memory;
 //! and anything in a cluster of one.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use nodesync_base::clock::Now;
@@ -225,6 +225,8 @@ pub(in crate::replica) struct Greetings {
     foreign: BTreeMap<NodeId, u64>,
     /// Greetings from founded clusters, while this node does not know which one is its own.
     early: BTreeMap<NodeId, Greeting>,
+    /// Peers that have turned this node away as removed.
+    refused_by: BTreeSet<NodeId>,
     /// The sum of all [`Met::held`] at their latest write. It shows whether any of them has grown.
     held_written: Index,
     held_checked_at: Now,
@@ -236,6 +238,7 @@ impl Greetings {
             is_first_start: settings.boots.len() == 1,
             foreign: BTreeMap::new(),
             early: BTreeMap::new(),
+            refused_by: BTreeSet::new(),
             held_written: 0,
             held_checked_at: now,
         }
@@ -343,6 +346,25 @@ impl Greetings {
         // the right one.
         if agreed >= quorum::majority(raft.members().voters()) {
             effects.unusable.get_or_insert(Unusable::Foreign { ours, theirs });
+        }
+    }
+
+    /// Takes in that `peer` has turned this node away as removed. Stops this node, unless the
+    /// peer's list of members may be from before this node was added.
+    pub fn meet_removal(&mut self, peer: NodeId, raft: &Raft, effects: &mut Effects) {
+        // The peer's greeting has come first, so the committed list is at least as new as the peer's.
+        let (logged, committed) = (raft.members(), raft.committed_members());
+        let newest = if logged.epoch() > committed.epoch() { logged } else { committed };
+        if newest.get(raft.id()).is_some() {
+            return;
+        }
+        self.refused_by.insert(peer);
+        // Until it has caught up, this node's log may lack the list that has added it. A majority
+        // of the voters has stored that list, so only a majority that lacks this node is a proof.
+        let refusals = committed.voter_ids().filter(|id| self.refused_by.contains(id)).count();
+        let has_caught_up = matches!(raft.hard().standing, Standing::Voter { .. });
+        if has_caught_up || refusals >= quorum::majority(committed.voters()) {
+            effects.unusable.get_or_insert(Unusable::Removed(raft.id()));
         }
     }
 
