@@ -1,7 +1,7 @@
 //! The server's end of client connections: a real [`Connection`] for each. Bytes arrive late and in
 //! pieces, and some clients take their replies slowly. `loops` gives each connection its turns.
 
-use std::cell::{Cell, RefCell};
+use std::cell::{Cell, LazyCell, RefCell};
 use std::sync::Arc;
 
 use nodesync_base::clock::Now;
@@ -30,6 +30,7 @@ use crate::scheduler::short_delay;
 use crate::state::audience::Talk;
 use crate::state::message_paths::Published;
 use crate::state::node::SimNode;
+use crate::state::sleepers::Woken;
 use crate::state::{Process, ReadOwner, SimConnection, SimEvent, WaitsFor};
 
 /// The time-out of an upload. That of other requests may end before a ticket is announced.
@@ -53,6 +54,8 @@ pub struct RecordingView<'a> {
     pub talk: RefCell<Vec<Talk>>,
     /// The jobs for readers. Without a list they run at once.
     reads: Option<RefCell<Vec<ReaderJob>>>,
+    /// The wake-ups of a client whose connection the node does not know.
+    pub woken: LazyCell<Woken>,
 }
 
 impl<'a> RecordingView<'a> {
@@ -73,6 +76,7 @@ impl<'a> RecordingView<'a> {
             incremented: Default::default(),
             talk: Default::default(),
             reads: None,
+            woken: LazyCell::default(),
         }
     }
 
@@ -285,6 +289,8 @@ pub fn feed_replica(connection: &mut Connection, view: &RecordingView<'_>) -> Op
             Next::Ask(_) => connection.complete(view, ClientAnswer::MayRead),
             Next::Flush | Next::Yield => {}
             Next::Close => return None,
+            // A resumed stream skips the pages that the replica has, and wakes itself after each.
+            Next::Read if output.is_empty() && !view.woken.take().is_empty() => {}
             _ => return Some(output),
         }
     }

@@ -32,11 +32,8 @@ impl WakeUps for RecordingView<'_> {
     }
 
     fn waker(&self) -> Waker {
-        if self.has_connection() {
-            self.process.woken.waker(Sleeper::Connection(self.connection))
-        } else {
-            Waker::noop().clone()
-        }
+        let woken = if self.has_connection() { &self.process.woken } else { &*self.woken };
+        woken.waker(Sleeper::Connection(self.connection))
     }
 
     fn end_wait(&self) {}
