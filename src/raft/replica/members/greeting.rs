@@ -352,7 +352,7 @@ impl Greetings {
     /// Takes in that `peer` has turned this node away as removed. Stops this node, unless the
     /// peer's list of members may be from before this node was added.
     pub fn meet_removal(&mut self, peer: NodeId, raft: &Raft, effects: &mut Effects) {
-        // The peer's greeting has come first, so the committed list is at least as new as the peer's.
+        // The peer's greeting has come first, so `committed` is at least as new as its list.
         let (logged, committed) = (raft.members(), raft.committed_members());
         let newest = if logged.epoch() > committed.epoch() { logged } else { committed };
         if newest.get(raft.id()).is_some() {
