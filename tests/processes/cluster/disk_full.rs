@@ -626,12 +626,13 @@ fn a_leader_without_space_for_snapshots_causes_no_lasting_oom() {
     cluster.start_all();
     cluster.wait_until_ready();
     let [other, _, full] = &cluster.nodes[..] else { unreachable!() };
-    // The rest has space for all the log that fits into memory, but not for a snapshot.
+    // The rest has space for some log, but not for a snapshot.
     let ballast = inside(full).join("ballast");
     fs::write(&ballast, vec![1; 12 << 20]).unwrap();
     let client = &mut other.resp();
     assert!(ask(client, "SETRANGE large 4500000 x").error().is_none());
-    (0..200).for_each(|_| insist(client, "k", &"x".repeat(20_000)));
+    // The member follows until its log has taken the rest. These writes would fill its memory too.
+    (0..500).for_each(|_| insist(client, "k", &"x".repeat(20_000)));
     insist(client, "k", "last");
     let read = || ask(&mut full.resp(), "GET k");
     eventually("the member refuses", SOON, || is_refused(&read()).then_some(()));
