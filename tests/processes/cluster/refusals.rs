@@ -121,8 +121,8 @@ fn a_bind_beyond_loopback_without_a_password_is_refused() {
         let says = [bind, "without a password", "--requirepass-file", "--protected-mode no"];
         refused_before_any_directory(&[&*port, "--bind", bind], CONFIG, &says);
     }
-    let words = [&*port, "--requirepass-file", "/nonexistent/password"];
-    refused_before_any_directory(&words, CONFIG, &["/nonexistent/password"]);
+    let words = [&*port, "--requirepass-file", "/etc/nonexistent/password"];
+    refused_before_any_directory(&words, CONFIG, &["/etc/nonexistent/password"]);
 }
 
 #[test]
