@@ -277,10 +277,13 @@ fn an_idle_node_frees_its_log_for_a_long_write() {
     let client = &mut cluster.nodes[0].resp();
     // After a snapshot of this value, the next one is due at 1 MB of log.
     assert_eq!(ask(client, "SETRANGE data 4000000 x").error(), None);
-    eventually("the log is long", SOON, || {
-        client.set("other", &"x".repeat(50_000));
-        (700_000..900_000).contains(&number(client, "used_memory_log")).then_some(())
+    let is_short = |client: &mut Resp| (number(client, "used_memory_log") <= MIB / 4).then_some(());
+    eventually("the value has left the log", SOON, || {
+        client.set("other", "x");
+        is_short(client)
     });
+    (0..16).for_each(|_| client.set("other", &"x".repeat(50_000)));
+    eventually("the log keeps only a 32nd of the limit", SOON, || is_short(client));
     // A write needs twice its length.
     let len = (8 * MIB - number(client, "used_memory_dataset") - 500_000) / 2;
     let set = format!("SET long {}", "x".repeat(len as usize));
