@@ -30,12 +30,23 @@ pub fn hash_tag(key: &[u8]) -> Option<&[u8]> {
 #[inline]
 fn has_brace(key: &[u8]) -> bool {
     const ONES: u64 = u64::from_ne_bytes([1; 8]);
-    let (eights, rest) = key.as_chunks();
-    let found = eights.iter().any(|&eight| {
-        let differing = u64::from_ne_bytes(eight) ^ (ONES * u64::from(b'{'));
+    let is_among = |eight: u64| {
+        let differing = eight ^ (ONES * u64::from(b'{'));
         differing.wrapping_sub(ONES) & !differing & (ONES << 7) != 0
-    });
-    found || rest.contains(&b'{')
+    };
+    // The last step overlaps the one before it, so that no single bytes remain.
+    if let Some(&last) = key.last_chunk() {
+        let (eights, _) = key.as_chunks();
+        return is_among(u64::from_ne_bytes(last))
+            || eights.iter().any(|&eight| is_among(u64::from_ne_bytes(eight)));
+    }
+    match (key.first_chunk(), key.last_chunk()) {
+        (Some(&first), Some(&last)) => {
+            let [first, last] = [first, last].map(u32::from_ne_bytes).map(u64::from);
+            is_among(first << 32 | last)
+        }
+        _ => key.contains(&b'{'),
+    }
 }
 
 /// CRC16/XMODEM: polynomial 0x1021, start 0, most significant bit first, no final xor. Takes eight
@@ -129,6 +140,18 @@ mod tests {
         for before in 0..20 {
             let key = format!("{:before$}{{tag}}behind", "");
             assert_eq!(key_slot(key.as_bytes()), key_slot(b"tag"), "{key}");
+        }
+    }
+
+    #[test]
+    fn a_brace_is_found_at_any_position_of_a_key_of_any_length() {
+        for len in 0..30 {
+            assert!(!has_brace(&vec![b'z'; len]), "{len}");
+            for at in 0..len {
+                let mut key = vec![b'z'; len];
+                key[at] = b'{';
+                assert!(has_brace(&key), "{at} of {len}");
+            }
         }
     }
 
