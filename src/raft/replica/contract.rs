@@ -17,8 +17,6 @@
 //! around the replica is never held to build appends for a link that cannot send them; under the
 //! lock a pull only clones references to entries, which the link encodes after the lock is free.
 
-use std::collections::BTreeSet;
-
 use bytes::Bytes;
 use nodesync_base::clock::Now;
 use nodesync_base::types::{
@@ -505,8 +503,8 @@ pub struct Effects {
     pub job: JobNo,
     /// Messages to send at once.
     pub send: Vec<Envelope>,
-    /// Peers for which [`Replica::pull`](super::Replica::pull) has a message.
-    pub pull: BTreeSet<NodeId>,
+    /// Peers for which [`Replica::pull`](super::Replica::pull) has a message. They may repeat.
+    pub pull: Vec<NodeId>,
     /// Work for the store, in order.
     pub apply: Vec<Apply>,
     /// Reads that may be served once the store has applied this index.

@@ -127,7 +127,8 @@ impl Log {
     /// About `bytes_max` of the entries in memory from `first` up to `last`, and their length.
     #[inline]
     pub fn cached_from(&self, first: Index, last: Index, bytes_max: usize) -> (Vec<Entry>, usize) {
-        let mut entries = Vec::new();
+        // Most appends have few entries, and allocating at once is cheaper than growing.
+        let mut entries = Vec::with_capacity((last + 1).saturating_sub(first).min(4) as usize);
         let mut bytes = 0;
         if first <= last {
             for entry in self.range(first, last) {

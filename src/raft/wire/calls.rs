@@ -39,7 +39,7 @@ pub fn put_frame(number: u64, content: &[u8], out: &mut BytesMut) {
 
 /// Appends the bytes of a frame that precede its content.
 pub fn put_head(number: u64, content: &[u8], out: &mut BytesMut) {
-    let mut checksum = crc32fast::Hasher::new();
+    let mut checksum = crate::checksum::hasher();
     checksum.update(&number.to_le_bytes());
     checksum.update(content);
     let len = u32::try_from(size_of::<u64>() + content.len());

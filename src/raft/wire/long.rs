@@ -55,7 +55,7 @@ impl LongMessage {
 
     /// Appends the head of one frame for the whole message, and returns the rest of that frame.
     pub fn into_frame(self, out: &mut Vec<u8>) -> VecDeque<Bytes> {
-        let mut checksum = crc32fast::Hasher::new();
+        let mut checksum = crate::checksum::hasher();
         self.parts.iter().for_each(|part| checksum.update(part));
         out.put_u32_le(u32::try_from(self.total).expect("limits keep every frame below 4 GiB"));
         out.put_u32_le(checksum.finalize());

@@ -72,7 +72,7 @@ impl Replica {
         match stamper {
             Some(stamper) if stamper == self.settings.id => self.stamp_own(now, effects),
             Some(stamper) if self.eventual.next_own(now, stamper).is_some() => {
-                effects.pull.insert(stamper);
+                effects.pull.push(stamper);
             }
             _ => {}
         }

@@ -183,7 +183,7 @@ impl Replica {
         let Some(leader) = self.raft.leader() else { return };
         if self.pending.is_overdue(now, timeout) {
             self.pending.send_again();
-            effects.pull.insert(leader);
+            effects.pull.push(leader);
         }
         self.raft.resend_overdue_reads(now, timeout, effects);
     }
@@ -297,7 +297,7 @@ impl Replica {
             self.pending.send_again();
         }
         self.eventual.link_is_new(peer);
-        effects.pull.insert(peer);
+        effects.pull.push(peer);
         effects.send.push(self.heartbeat(now, peer));
     }
 

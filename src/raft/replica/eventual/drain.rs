@@ -63,7 +63,7 @@ impl Eventual {
         for peer in peers.ids().filter(|peer| leader.is_none_or(|l| l == *peer)) {
             let spread = self.spread.get(&peer).copied().unwrap_or(0);
             if self.outbox.has_news(spread) {
-                effects.pull.insert(peer);
+                effects.pull.push(peer);
             }
         }
         if self.reservation.is_exceeded() {

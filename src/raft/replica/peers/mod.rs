@@ -94,7 +94,8 @@ impl Peer {
 /// Invariants: this node is not among them, and a peer that is gone is suspected.
 #[derive(Debug, Default)]
 pub(super) struct Peers {
-    peers: BTreeMap<NodeId, Peer>,
+    /// Ascending by id. Each step walks these few peers, which is slower in a map.
+    peers: Vec<(NodeId, Peer)>,
     /// The highest feature level that each node agrees to. A node may greet before it is a peer.
     levels: BTreeMap<NodeId, Level>,
     revision: u64,
@@ -107,10 +108,13 @@ impl Peers {
         // the commit, and is a member again if the next leader lacks that list.
         let lists = || raft.membership().lists();
         let role_of = |id| lists().find_map(|list| list.role(id));
-        self.peers.retain(|id, _| role_of(*id).is_some());
+        self.peers.retain(|(id, _)| role_of(*id).is_some());
         for id in lists().flat_map(Members::ids).filter(|id| *id != raft.id()) {
-            let peer = self.peers.entry(id).or_insert_with(|| Peer::new(now));
-            peer.is_standby = role_of(id) == Some(MemberRole::Standby);
+            let at = self.peers.partition_point(|(other, _)| *other < id);
+            if !self.contains(id) {
+                self.peers.insert(at, (id, Peer::new(now)));
+            }
+            self.peers[at].1.is_standby = role_of(id) == Some(MemberRole::Standby);
         }
         self.revision += 1;
     }
@@ -122,7 +126,7 @@ impl Peers {
 
     /// Takes in the detector's verdict.
     pub fn set_liveness(&mut self, id: NodeId, liveness: Liveness) {
-        if let Some(peer) = self.peers.get_mut(&id) {
+        if let Some(peer) = self.get_mut(id) {
             peer.liveness = liveness;
             peer.is_gone &= liveness == Liveness::Suspected;
         }
@@ -130,7 +134,7 @@ impl Peers {
 
     /// Takes in that a peer's port refuses connections.
     pub fn note_gone(&mut self, id: NodeId) {
-        if let Some(peer) = self.peers.get_mut(&id) {
+        if let Some(peer) = self.get_mut(id) {
             peer.liveness = Liveness::Suspected;
             peer.is_gone = true;
             peer.latency.forget_process();
@@ -153,15 +157,15 @@ impl Peers {
     }
 
     pub fn get(&self, id: NodeId) -> Option<&Peer> {
-        self.peers.get(&id)
+        self.peers.iter().find(|(other, _)| *other == id).map(|(_, peer)| peer)
     }
 
     pub fn get_mut(&mut self, id: NodeId) -> Option<&mut Peer> {
-        self.peers.get_mut(&id)
+        self.peers.iter_mut().find(|(other, _)| *other == id).map(|(_, peer)| peer)
     }
 
     pub fn contains(&self, id: NodeId) -> bool {
-        self.peers.contains_key(&id)
+        self.get(id).is_some()
     }
 
     pub fn count(&self) -> usize {
@@ -170,11 +174,11 @@ impl Peers {
 
     /// The ids, ascending.
     pub fn ids(&self) -> impl Iterator<Item = NodeId> + '_ {
-        self.peers.keys().copied()
+        self.peers.iter().map(|(id, _)| *id)
     }
 
     pub fn iter(&self) -> impl Iterator<Item = (&NodeId, &Peer)> {
-        self.peers.iter()
+        self.peers.iter().map(|(id, peer)| (id, peer))
     }
 
     /// The peers without the standbys.
@@ -237,8 +241,8 @@ impl Peers {
 
     /// The latest heartbeat of each live peer whose limits count: those of a standby do not.
     pub fn live_heartbeats(&self) -> impl Iterator<Item = &Heartbeat> {
-        let live = self.peers.values().filter(|peer| peer.liveness == Liveness::Alive);
-        live.filter(|peer| !peer.is_standby).filter_map(|peer| peer.heartbeat.as_ref())
+        let live = self.counted().filter(|(_, peer)| peer.is_alive());
+        live.filter_map(|(_, peer)| peer.heartbeat.as_ref())
     }
 
     /// True if the leader has committed entries that this node lacks.

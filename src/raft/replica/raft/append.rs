@@ -222,21 +222,21 @@ impl Raft {
             AppendAck::Matched(index) => {
                 let has_grown = progress.acknowledged(now, index);
                 if progress.next <= last {
-                    effects.pull.insert(from);
+                    effects.pull.push(from);
                 }
                 has_grown
             }
             // Entries in memory open the window, but count for no commit.
             AppendAck::Received(index) => {
                 progress.received(now, index);
-                effects.pull.insert(from);
+                effects.pull.push(from);
                 false
             }
             AppendAck::Missing { prev_index, hint_index, hint_term } => {
                 // Raft §5.3: below the hint, skip this log's entries of newer terms as well.
                 let agreed = self.log.last_with_term_at_most(hint_index, hint_term);
                 progress.refused(prev_index, agreed.min(hint_index) + 1);
-                effects.pull.insert(from);
+                effects.pull.push(from);
                 false
             }
         }

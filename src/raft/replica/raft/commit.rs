@@ -62,7 +62,7 @@ impl Raft {
                     && let Some(progress) = leader.progress.get_mut(&proposal.id.node)
                 {
                     progress.commit_wanted = entry.index;
-                    effects.pull.insert(proposal.id.node);
+                    effects.pull.push(proposal.id.node);
                 }
             }
         }
@@ -143,7 +143,7 @@ impl Raft {
         for (peer, progress) in &mut leader.progress {
             if progress.commit_sent < self.commit {
                 progress.commit_wanted = self.commit;
-                effects.pull.insert(*peer);
+                effects.pull.push(*peer);
             }
         }
     }

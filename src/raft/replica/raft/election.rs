@@ -213,7 +213,7 @@ impl Raft {
             _ => {
                 self.become_follower(now, Some(from));
                 self.reads.send_again();
-                effects.pull.insert(from);
+                effects.pull.push(from);
                 effects.events.push(Event::Leader { leader: from, term: self.hard.term });
                 true
             }

@@ -91,7 +91,7 @@ impl Raft {
             let ready_since = progress.ready_since;
             progress.link_is_new(now, last);
             progress.ready_since = ready_since;
-            effects.pull.insert(from);
+            effects.pull.push(from);
         }
         (heartbeat.matched > progress.matched).then_some(AppendAck::Matched(heartbeat.matched))
     }
@@ -113,7 +113,7 @@ impl Raft {
                 snapshot_is_suspect |= progress.installing().is_some();
                 progress.probe();
             }
-            effects.pull.insert(*peer);
+            effects.pull.push(*peer);
         }
         self.probe_after_snapshots(effects);
         snapshot_is_suspect

@@ -37,6 +37,7 @@
 
 use nodesync_base::clock::Now;
 use nodesync_base::types::{Entry, Index, Level, Members, NodeId, Payload, control};
+use smallvec::SmallVec;
 
 use super::{Raft, Role};
 use crate::replica::progress::Progress;
@@ -178,7 +179,8 @@ impl Raft {
     /// The highest position that a majority of the voters has reached.
     pub fn reached_by_majority(&self, position: impl Fn(NodeId) -> Index) -> Index {
         let voters = self.members().iter().filter(|member| member.is_voter());
-        let mut positions: Vec<Index> = voters.map(|member| position(member.id)).collect();
+        let mut positions = SmallVec::<[Index; 8]>::new();
+        voters.for_each(|member| positions.push(position(member.id)));
         quorum::reached_by_majority(&mut positions)
     }
 

@@ -226,7 +226,7 @@ impl Raft {
         }
         self.reads.follower.open.push(id);
         if let Some(leader) = self.leader() {
-            effects.pull.insert(leader);
+            effects.pull.push(leader);
         }
     }
 
@@ -304,7 +304,7 @@ impl Raft {
         let answered = self.reads.follower.answered(position);
         effects.reads.extend(answered.into_iter().map(|id| (id, index)));
         // Reads that gathered meanwhile go out with the next request.
-        effects.pull.insert(leader);
+        effects.pull.push(leader);
     }
 
     /// At a follower: repeats a request that has had no answer within `timeout`.
@@ -313,7 +313,7 @@ impl Raft {
             && self.reads.follower.is_overdue(now, timeout)
         {
             self.reads.send_again();
-            effects.pull.insert(leader);
+            effects.pull.push(leader);
         }
     }
 }

@@ -85,7 +85,7 @@ impl Raft {
         if progress.installing().is_some() {
             progress.latest_bytes = data_bytes;
         }
-        effects.pull.insert(to);
+        effects.pull.push(to);
     }
 
     /// Treats the snapshot as sent, but gives the follower no time to load its data. So it is soon
@@ -141,7 +141,7 @@ impl Raft {
     pub fn receive_fetch_refusal(&mut self, from: NodeId, effects: &mut Effects) {
         if let Some(progress) = self.progress_mut(from) {
             progress.fetch_refused();
-            effects.pull.insert(from);
+            effects.pull.push(from);
         }
     }
 }
