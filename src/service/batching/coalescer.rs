@@ -22,7 +22,7 @@
 mod split;
 
 use std::cell::Cell;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
@@ -230,8 +230,8 @@ pub struct Coalescer {
     /// The requests that are not submitted yet.
     coalesced: Vec<UnsentRequest>,
     waiting: BTreeMap<Ticket, SentRequest>,
-    /// The tickets in `waiting` that may still time out. A higher ticket has no earlier deadline.
-    timed: BTreeSet<Ticket>,
+    /// The tickets in `waiting` that may still time out, ascending. So are their deadlines.
+    timed: VecDeque<Ticket>,
     next_ticket: Ticket,
     timeout: Duration,
     bytes_max: usize,
@@ -249,7 +249,7 @@ impl Coalescer {
             write_bytes: 0,
             coalesced: Vec::new(),
             waiting: BTreeMap::new(),
-            timed: BTreeSet::new(),
+            timed: VecDeque::new(),
             next_ticket: 0,
             timeout,
             bytes_max: limits.batch_bytes_max,
@@ -377,8 +377,10 @@ impl Coalescer {
         if let Some(index) = latest.filter(|index| self.has_capacity(*index, run, count)) {
             return index;
         }
-        let contents = RequestBody::Batch(WriteBatch::default());
         let requesters = self.spare.pop().unwrap_or_default();
+        // The reused list has the size of earlier batches, which predicts the size of this one.
+        let runs = Vec::with_capacity(requesters.capacity().min(SMALL_COUNT));
+        let contents = RequestBody::Batch(WriteBatch { runs, ..WriteBatch::default() });
         self.coalesced.push(UnsentRequest { contents, requesters, token: None });
         self.coalesced.len() - 1
     }
@@ -505,7 +507,8 @@ impl Coalescer {
             return;
         }
         let deadline = now + self.timeout;
-        let (mut requests, mut sent) = (Vec::new(), Vec::new());
+        let mut requests = Vec::with_capacity(self.coalesced.len());
+        let mut sent = Vec::with_capacity(self.coalesced.len());
         let before = self.delay;
         let due = self.coalesced.extract_if(.., |request| request.is_due(now, &before));
         for (ticket, coalesced) in (self.next_ticket..).zip(due) {
@@ -546,7 +549,7 @@ impl Coalescer {
             }
             // A forwarded request has a time-out of its own.
             if handle != RequestHandle::Forwarded {
-                self.timed.insert(self.next_ticket);
+                self.timed.push_back(self.next_ticket);
             }
             self.waiting.insert(self.next_ticket, waiting);
             self.next_ticket += 1;
@@ -583,7 +586,9 @@ impl Coalescer {
         } else {
             let SentRequest { requesters, bytes, .. } = self.waiting.remove(&ticket)?;
             self.write_bytes -= bytes;
-            self.timed.remove(&ticket);
+            if let Ok(at) = self.timed.binary_search(&ticket) {
+                self.timed.remove(at);
+            }
             requesters
         };
         if let Some(class) = class {
@@ -599,13 +604,13 @@ impl Coalescer {
             self.oldest_timed().filter(|oldest| oldest.reply_to.deadline <= now)
         {
             overdue.push((waiting.handle, waiting.reply_to.clone()));
-            self.timed.pop_first();
+            self.timed.pop_front();
         }
         OverdueRequests(overdue)
     }
 
     fn oldest_timed(&self) -> Option<&SentRequest> {
-        self.waiting.get(self.timed.first()?)
+        self.waiting.get(self.timed.front()?)
     }
 
     /// The time until which a loop may sleep: then a request is overdue, or the delay of one of its

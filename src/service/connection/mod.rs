@@ -424,7 +424,7 @@ impl Connection {
     /// Ends the wait, because its result has come.
     #[inline]
     fn become_idle(&mut self) {
-        self.wait = Wait::Idle;
+        self.begin_wait(Wait::Idle);
     }
 
     #[inline]

@@ -530,13 +530,31 @@ impl Shell {
             let messages = mem::take(&mut effects.after_persist);
             outside.persist(records, messages, mem::take(&mut effects.job));
         }
-        for envelope in effects.send.drain(..) {
-            outside.post(envelope);
+        // Most turns have one kind of effect, and draining an empty list is not free.
+        if !effects.send.is_empty() {
+            effects.send.drain(..).for_each(|envelope| outside.post(envelope));
         }
-        while let Some(peer) = effects.pull.pop_first() {
-            outside.pull(peer);
+        if !effects.pull.is_empty() {
+            effects.pull.sort_unstable();
+            effects.pull.dedup();
+            effects.pull.drain(..).for_each(|peer| outside.pull(peer));
         }
-        for work in effects.apply.drain(..) {
+        if !effects.apply.is_empty() {
+            self.route_to_store(outside);
+        }
+        // Without a Restore the replica had no use for the snapshot: its log is already beyond it.
+        self.arrived = None;
+        self.route_answers(outside, after);
+        self.route_alarms(outside);
+        if !self.effects.events.is_empty() {
+            after.events.append(&mut self.effects.events);
+        }
+        self.in_turn = false;
+    }
+
+    /// Passes committed entries and snapshots to the apply thread.
+    fn route_to_store(&mut self, outside: &mut impl Outside) {
+        for work in self.effects.apply.drain(..) {
             let work = match work {
                 Apply::Entries(entries) => ApplyWork::Entries(entries),
                 Apply::Stored(entries) => ApplyWork::Stored(entries),
@@ -549,15 +567,6 @@ impl Shell {
             };
             outside.apply(work);
         }
-        // Without a Restore the replica had no use for the snapshot: its log is already beyond it.
-        self.arrived = None;
-        self.route_answers(outside, after);
-        if !self.effects.claimed.is_empty() || !self.effects.delegated.is_empty() {
-            self.route_to_scripts(outside, after);
-        }
-        self.route_alarms(outside);
-        after.events.append(&mut self.effects.events);
-        self.in_turn = false;
     }
 
     /// The reason why the effects of this turn must not leave the shell, if there is one.
@@ -581,7 +590,23 @@ impl Shell {
 
     /// Matches the answers in the effects with the clients that wait.
     fn route_answers(&mut self, outside: &mut impl Outside, after: &mut AfterStep) {
-        let Shell { replica, effects, store, waiting, unclaimed_refusals, .. } = self;
+        if !self.effects.reads.is_empty() {
+            self.route_reads(outside, after);
+        }
+        if !self.effects.stamped.is_empty() || !self.effects.spread.is_empty() {
+            self.route_stamped(after);
+        }
+        let Effects { refuse, refuse_stamps, refuse_reads, .. } = &self.effects;
+        if !refuse.is_empty() || !refuse_stamps.is_empty() || !refuse_reads.is_empty() {
+            self.route_refusals(after);
+        }
+        if !self.effects.claimed.is_empty() || !self.effects.delegated.is_empty() {
+            self.route_to_scripts(outside, after);
+        }
+    }
+
+    fn route_reads(&mut self, outside: &mut impl Outside, after: &mut AfterStep) {
+        let Shell { effects, store, waiting, .. } = self;
         for (id, index) in effects.reads.drain(..) {
             let Some(reply_to) = waiting.remove(&RequestHandle::Read(id)) else { continue };
             // ReadIndex (thesis §6.4): the read may go ahead once the store has reached the index.
@@ -591,6 +616,10 @@ impl Shell {
                 outside.apply(ApplyWork::Read(index, reply_to));
             }
         }
+    }
+
+    fn route_stamped(&mut self, after: &mut AfterStep) {
+        let Shell { replica, effects, waiting, .. } = self;
         for (id, writes) in effects.stamped.drain(..) {
             let by = writes.first().and_then(|write| replica.origin(write.version()));
             // Even if the client has left: the writes are stamped, so the overlay must have them.
@@ -600,6 +629,11 @@ impl Shell {
         for writes in effects.spread.drain(..) {
             after.taken.push(StampedWrites { writes, by: None, reply_to: None });
         }
+    }
+
+    #[cold]
+    fn route_refusals(&mut self, after: &mut AfterStep) {
+        let Shell { effects, waiting, unclaimed_refusals, .. } = self;
         let writes = effects.refuse.drain(..).map(|(id, why)| (RequestHandle::Write(id), why));
         let stamps =
             effects.refuse_stamps.drain(..).map(|(id, why)| (RequestHandle::Stamp(id), why));

@@ -235,16 +235,20 @@ impl Connection {
         let mut wait = mem::replace(&mut self.wait, Wait::Stepping);
         let next = step(&mut wait, self);
         if matches!(self.wait, Wait::Stepping) {
-            // The placeholder owns nothing, and an assignment would call the drop of a `Wait`.
-            mem::forget(mem::replace(&mut self.wait, wait));
+            self.begin_wait(wait);
         }
         next
     }
 
     /// Replaces the connection's wait. The new wait is polled next.
-    #[inline]
+    #[inline(always)]
     pub(super) fn begin_wait(&mut self, wait: Wait) -> Option<Next> {
-        self.wait = wait;
+        if matches!(self.wait, Wait::Idle | Wait::Stepping) {
+            // These states own nothing, but an assignment would call the drop of a `Wait`.
+            mem::forget(mem::replace(&mut self.wait, wait));
+        } else {
+            self.wait = wait;
+        }
         None
     }
 
