@@ -43,8 +43,9 @@ use crate::state::queues::{ApplyJob, SnapshotHold, SnapshotWork};
 use crate::state::shared::Shared;
 use crate::threading::stop::Fatal;
 
-/// The store is measured at the latest after entries of `maxmemory` divided by this.
-const UNMEASURED_PART: u64 = 64;
+/// The store is measured at the latest after entries of `maxmemory` divided by this. With tiering
+/// that is a sixteenth of the write buffer.
+const UNMEASURED_PART: u64 = 128;
 
 /// The warning about the writes that [`Counters::late`](nodesync_store::Counters::late) counts.
 const LATE_WRITES: &str = "Eventual writes to missing keys were refused, because they are older \
@@ -513,7 +514,7 @@ impl<'a> Applier<'a> {
             if notes_each_entry {
                 start_trace.note_entry(Some(entry.index));
             }
-            self.residency.await_write_buffer(entry, &mut self.writer, &mut self.snapshots);
+            self.residency.await_write_buffer(&mut self.writer, &mut self.snapshots);
             self.load_ahead(entries);
             let (own, subscribers) = (own_request(entry, *id, boot.id()), self.subscribe());
             let users = UserChange::begin(self.shared, entry);

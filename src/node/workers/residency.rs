@@ -13,7 +13,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use crossbeam_channel::{Receiver, TryRecvError, bounded};
-use nodesync_base::types::{Entry, Record, TierMemory, huge_loads};
+use nodesync_base::types::{Record, huge_loads};
 use nodesync_raft::replica::Input;
 use nodesync_store::{Advice, PolicyInput, ResidencyPolicy, Writer};
 
@@ -21,11 +21,6 @@ use super::running_snapshot::RunningSnapshots;
 use crate::search::indexer;
 use crate::state::queues::SnapshotWork;
 use crate::state::shared::Shared;
-
-/// The Raft replica, which admits writes, gets a new measurement of the store whenever the applied
-/// entries reach the write buffer's size divided by this. Until then it counts them twice, and
-/// writes would wait for the next heartbeat.
-const MEASURE_PART: u64 = 16;
 
 /// A node whose values are forced to be cold, for tests, rests after a snapshot that took longer
 /// than this. Otherwise its snapshots would take a whole processor, and starve the test.
@@ -52,9 +47,7 @@ pub struct ResidencyDriver<'a> {
     shared: &'a Shared,
     policy: ResidencyPolicy,
     awaited: VecDeque<AwaitedSnapshot>,
-    /// The bytes of the entries since this driver last measured the store for the replica.
-    unmeasured: u64,
-    /// True if values may have left memory since that measurement.
+    /// True if values may have left memory since this driver measured the store for the replica.
     has_freed_memory: bool,
     /// Only a node that is forced cold rests between its snapshots.
     rests_until: Option<Instant>,
@@ -74,7 +67,6 @@ impl<'a> ResidencyDriver<'a> {
             shared,
             policy: ResidencyPolicy::default(),
             awaited: VecDeque::new(),
-            unmeasured: 0,
             has_freed_memory: false,
             rests_until: None,
         }
@@ -108,10 +100,8 @@ impl<'a> ResidencyDriver<'a> {
             readers.submit(job, Box::new(|| ()));
         }
         let is_busy = advice == Advice::Continue;
-        let unmeasured_max = TierMemory::write_buffer(store.memory.max()) / MEASURE_PART;
-        if self.has_freed_memory && !is_busy || (1..self.unmeasured).contains(&unmeasured_max) {
-            self.unmeasured = 0;
-            self.has_freed_memory = is_busy;
+        if self.has_freed_memory && !is_busy {
+            self.has_freed_memory = false;
             core.step([self.shared.measure_store()]);
         }
         is_busy
@@ -119,17 +109,11 @@ impl<'a> ResidencyDriver<'a> {
 
     /// Waits until the write buffer can take the next entry.
     #[inline]
-    pub fn await_write_buffer(
-        &mut self,
-        entry: &Entry,
-        writer: &mut Writer,
-        snapshots: &mut RunningSnapshots,
-    ) {
+    pub fn await_write_buffer(&mut self, writer: &mut Writer, snapshots: &mut RunningSnapshots) {
         let Shared { store, stop, supervisor, .. } = self.shared;
         if store.memory.disk_max() == 0 {
             return;
         }
-        self.unmeasured += entry.encoded_len() as u64;
         while self.policy.must_wait(store) && !stop.is_set() {
             if self.tend(writer, snapshots) || !self.policy.must_wait(store) {
                 continue;
