@@ -119,17 +119,15 @@ fn read_secrets(file: &Path) -> Result<String, String> {
         }
         _ if looks_like_a_path(file) => format!("cannot read {}: {error}", file.display()),
         // The file name may be the secret itself, so do not quote it.
-        _ if file.is_absolute() => {
-            "cannot read the password file: it does not exist (give the name of a file, not the \
-             password)"
-                .into()
-        }
         _ => {
-            let here = std::env::current_dir().unwrap_or_default();
+            let cause = if file.is_absolute() {
+                "it does not exist".to_owned()
+            } else {
+                let here = std::env::current_dir().unwrap_or_default();
+                format!("no file of that name exists in {}", here.display())
+            };
             format!(
-                "cannot read the password file: no file of that name exists in {} \
-                 (give the name of a file, not the password)",
-                here.display()
+                "cannot read the password file: {cause} (give the name of a file, not the password)"
             )
         }
     })?;
