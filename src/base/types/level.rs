@@ -47,6 +47,8 @@
 //! | | snapshots and archived entries have the level that they need as their version |
 //! | | the catalog records whether an index has fitted into the memory of a group with tiering |
 //! | | the source and the fence have a revision; the log names a kept replica of Redis |
+//! | | followers report the index that they have applied; empty polls stay out of the log |
+//! | | the work of XREADGROUP CLAIM counts only the pending entries that it meets |
 //!
 //! **Levels up to [`Level::RELEASED`] are frozen:** their bytes and the results of their entries
 //! never change. All work for the coming release shares the next level. Each addition gets a few
@@ -193,6 +195,9 @@ impl Level {
 
     /// REPLICAOF may name the revision of the source and the fence.
     pub const SOURCE_REVISIONS: Level = Level(11);
+
+    /// A read finds that a consumer would get nothing, and a later entry notes that it was seen.
+    pub const EMPTY_POLLS: Level = Level(11);
 
     /// The newest level of the last release.
     pub const RELEASED: Level = Level(10);
@@ -463,6 +468,15 @@ rules! {
 
     /// The tombstones of a swap in place must fit into each process with their tables.
     counts_tables_of_swap: Level(11),
+
+    /// A follower reports the index that it has applied, in its heartbeats and on request.
+    reports_applied: Level(11),
+
+    /// The empty poll of a known consumer is a read. A later entry notes the time of the poll.
+    has_empty_polls: Level::EMPTY_POLLS,
+
+    /// The work of XREADGROUP CLAIM counts the pending entries that it meets, not all of its group.
+    counts_met_pending: Level(11),
 }
 
 impl Rules {
