@@ -49,6 +49,7 @@
 //! | | the source and the fence have a revision; the log names a kept replica of Redis |
 //! | | followers report the index that they have applied; empty polls stay out of the log |
 //! | | the work of XREADGROUP CLAIM counts only the pending entries that it meets |
+//! | | a forwarded script returns the states of its keys, for NOLOOP
 //!
 //! **Levels up to [`Level::RELEASED`] are frozen:** their bytes and the results of their entries
 //! never change. All work for the coming release shares the next level. Each addition gets a few
@@ -465,6 +466,9 @@ rules! {
 
     /// The memory limit counts a long member of a set or a sorted set near its size.
     discounts_long_members: Level(11),
+
+    /// A forwarded script returns the states of its keys, if its client has asked for NOLOOP.
+    returns_key_states: Level(11),
 
     /// The tombstones of a swap in place must fit into each process with their tables.
     counts_tables_of_swap: Level(11),

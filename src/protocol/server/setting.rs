@@ -93,6 +93,8 @@ settings! {
             ("loglevel", OneOf(&["debug", "verbose", "notice", "warning", "nothing"]), "notice");
         /// The limit on the memory of all clients. A node begins with `--max-client-memory`.
         MAXMEMORY_CLIENTS: ClientLimit = ("maxmemory-clients", BytesOrPercent, "0");
+        /// The limit on the texts of scripts and functions; 0 for none.
+        MAXMEMORY_SCRIPTS: u64 = ("maxmemory-scripts", Bytes, "0");
         /// The keyspace notifications that the node publishes.
         NOTIFY_KEYSPACE_EVENTS: EventClasses = ("notify-keyspace-events", Events, "");
         /// The time after which a script ends without an effect.
