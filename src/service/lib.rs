@@ -141,5 +141,5 @@ pub use shell::{AfterStep, FatalError, Request, RequestHandle, Shell, StampedWri
 pub use tracking::{
     ChangeSource, InvalidatedKeys, TrackedKeys, TrackingCounts, TrackingLimits, stale_after,
 };
-pub use wait::{ReplicaWait, WaitingForReplicas, held_indexes};
+pub use wait::{HeldIndexes, Holding, ReplicaWait, WaitingForReplicas};
 pub use write_chunks::{CHUNK_WORK_MAX, Withheld, work_done};

@@ -1,6 +1,12 @@
-//! The commands WAIT and WAITAOF. WAIT blocks a client until enough other nodes hold all writes
-//! that were committed before it. WAITAOF also waits for this node's disk, and for the client's
-//! eventual writes, which are acknowledged before they are in the log.
+//! The commands WAIT and WAITAOF. Both block a client until enough other nodes hold all writes that
+//! were committed before it, and the client's eventual writes, which are acknowledged before they
+//! are in the log.
+//!
+//! | command | a node counts once it has | eventual writes |
+//! |---|---|---|
+//! | WAIT at the leader | synced and applied the writes, so its readers see them | are awaited |
+//! | WAIT at a follower | synced them, which is known of a majority | are not |
+//! | WAITAOF | synced them; this node counts apart | are awaited |
 //!
 //! Both are answered from Raft's replication progress, and add nothing to the log.
 
@@ -9,14 +15,25 @@ use std::time::Duration;
 
 use nodesync_base::clock::Now;
 use nodesync_base::types::{Index, Version};
-use nodesync_raft::replica::{RoleName, Status};
+use nodesync_raft::replica::{PeerStatus, RoleName, Status};
 
-/// A WAIT that has not been answered yet.
+/// What a node must have done with an entry to count.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Holding {
+    /// For WAITAOF.
+    Synced,
+    /// For WAIT: synced and applied. Only the leader can tell that from [`Holding::Synced`].
+    Applied,
+}
+
+/// The wait for other nodes to hold an index.
 #[derive(Clone, Copy, Debug)]
 pub struct ReplicaWait {
     /// The number of other nodes that must hold the index. With 0, this node's own sync wakes the
     /// client.
     pub replicas: usize,
+    /// The state in which they must hold it.
+    pub holding: Holding,
     /// The latest entry that was committed when WAIT began.
     pub index: Index,
     /// The time of the reply if too few nodes hold the index by then.
@@ -29,6 +46,7 @@ impl ReplicaWait {
     pub fn new(
         now: Now,
         status: &Status,
+        holding: Holding,
         replicas: i64,
         timeout_ms: u64,
         limit: Duration,
@@ -38,22 +56,21 @@ impl ReplicaWait {
             millis => Duration::from_millis(millis).min(limit),
         };
         let replicas = usize::try_from(replicas).unwrap_or(0).min(status.peers.len());
-        ReplicaWait { replicas, index: status.commit, deadline: now + wait_max }
+        ReplicaWait { replicas, holding, index: status.commit, deadline: now + wait_max }
     }
 
-    /// The reply, once enough nodes hold the index or the time is over.
-    pub fn result(&self, now: Now, status: &Status) -> Option<i64> {
-        let holding = self.holders(status);
-        (holding >= self.replicas || now >= self.deadline).then_some(holding as i64)
+    /// The index for [`Input::AwaitApplied`](nodesync_raft::replica::Input::AwaitApplied), which
+    /// the node passes to its replica when the client begins to sleep.
+    pub fn index_to_apply(&self) -> Option<Index> {
+        (self.holding == Holding::Applied).then_some(self.index)
     }
 
     fn holders(&self, status: &Status) -> usize {
-        held_elsewhere(status).iter().filter(|held| **held >= self.index).count()
+        held_elsewhere(status, self.holding).iter().filter(|held| **held >= self.index).count()
     }
 }
 
-/// A WAITAOF that has not been answered yet. A node acknowledges an entry only after its sync, so
-/// the other nodes count as for WAIT.
+/// A WAIT or a WAITAOF that has not been answered yet.
 #[derive(Clone, Copy, Debug)]
 pub struct SyncWait {
     pub wait: ReplicaWait,
@@ -65,7 +82,7 @@ pub struct SyncWait {
 }
 
 impl SyncWait {
-    /// Whether this node has synced the writes, and how many others have.
+    /// Whether this node has synced the writes, and how many others hold them.
     pub fn synced(&mut self, status: &Status) -> (bool, usize) {
         let has_drained =
             |own: &mut Version| status.undrained.is_none_or(|(oldest, _)| oldest > *own);
@@ -81,24 +98,35 @@ impl SyncWait {
     }
 }
 
-/// At position `n`: the latest index that `n` other nodes hold. At position 0: the latest index
-/// that this node has synced.
-pub fn held_indexes(status: &Status) -> Vec<Index> {
-    let mut held = held_elsewhere(status);
-    held.insert(0, status.durable);
-    held
+/// For each way of holding, at position `n`: the latest index that `n` other nodes hold. At
+/// position 0: the latest index that this node has synced.
+#[derive(Debug)]
+pub struct HeldIndexes([(Holding, Vec<Index>); 2]);
+
+impl HeldIndexes {
+    /// The indexes that a replica knows to be held.
+    pub fn of(status: &Status) -> HeldIndexes {
+        HeldIndexes([Holding::Synced, Holding::Applied].map(|holding| {
+            let mut held = held_elsewhere(status, holding);
+            held.insert(0, status.durable);
+            (holding, held)
+        }))
+    }
 }
 
 /// The latest index that one other node is known to hold, then the latest that two nodes hold, and
 /// so on.
-fn held_elsewhere(status: &Status) -> Vec<Index> {
+fn held_elsewhere(status: &Status, holding: Holding) -> Vec<Index> {
     if status.role != RoleName::Leader {
         // Only the leader knows the progress of each node. But a majority of the voters holds every
         // committed entry, and WAIT asks only about committed entries.
         return vec![Index::MAX; status.holders_min];
     }
-    let matched = status.peers.iter().filter_map(|peer| peer.progress);
-    let mut held: Vec<Index> = matched.map(|(matched, _)| matched).collect();
+    let held_by = |peer: &PeerStatus| match holding {
+        Holding::Synced => peer.progress.map(|(matched, _)| matched),
+        Holding::Applied => peer.applied,
+    };
+    let mut held: Vec<Index> = status.peers.iter().filter_map(held_by).collect();
     held.sort_unstable_by(|a, b| b.cmp(a));
     held
 }
@@ -113,8 +141,8 @@ pub struct WaitingForReplicas<L> {
     goals: BTreeSet<(Goal, u64)>,
 }
 
-/// The number of other nodes that must hold an index, and the index.
-type Goal = (usize, Index);
+/// The way in which other nodes must hold an index, their number, and the index.
+type Goal = (Holding, usize, Index);
 
 impl<L> Default for WaitingForReplicas<L> {
     fn default() -> WaitingForReplicas<L> {
@@ -126,7 +154,7 @@ impl<L> WaitingForReplicas<L> {
     /// Adds a client, or gives it a new goal.
     pub fn add(&mut self, id: u64, handle: L, wait: &ReplicaWait) {
         self.remove(id);
-        let goal = (wait.replicas, wait.index);
+        let goal = (wait.holding, wait.replicas, wait.index);
         self.clients.insert(id, (handle, goal));
         self.goals.insert((goal, id));
     }
@@ -143,15 +171,16 @@ impl<L> WaitingForReplicas<L> {
         self.clients.is_empty()
     }
 
-    /// Removes the clients whose goal is reached, and returns their handles. `held` comes from
-    /// [`held_indexes`].
-    pub fn reached(&mut self, held: &[Index]) -> Vec<L> {
+    /// Removes the clients whose goal is reached, and returns their handles.
+    pub fn reached(&mut self, held: &HeldIndexes) -> Vec<L> {
         let mut handles = Vec::new();
-        for (replicas, held) in (0..).zip(held) {
-            while let Some((_, id)) =
-                self.goals.range(((replicas, 0), 0)..=((replicas, *held), u64::MAX)).next()
-            {
-                handles.extend(self.remove(*id));
+        for (holding, held) in &held.0 {
+            for (replicas, held) in (0..).zip(held) {
+                let reached =
+                    ((*holding, replicas, 0), 0)..=((*holding, replicas, *held), u64::MAX);
+                while let Some((_, id)) = self.goals.range(reached.clone()).next() {
+                    handles.extend(self.remove(*id));
+                }
             }
         }
         handles
@@ -176,10 +205,10 @@ mod tests {
             Replica::new(Now(0), settings, Recovered::default(), Rng::new(1), &CommandClassifier);
         let status = replica.status();
         for timeout_ms in [0, 1_000, 100_000] {
-            let wait = ReplicaWait::new(Now(0), &status, 0, timeout_ms, SECOND);
+            let wait = ReplicaWait::new(Now(0), &status, Holding::Applied, 0, timeout_ms, SECOND);
             assert_eq!(wait.deadline, Now(0) + SECOND, "{timeout_ms}");
         }
-        let wait = ReplicaWait::new(Now(0), &status, 0, 5, SECOND);
+        let wait = ReplicaWait::new(Now(0), &status, Holding::Applied, 0, 5, SECOND);
         assert_eq!(wait.deadline, Now(5_000));
     }
 
@@ -188,7 +217,8 @@ mod tests {
         let settings = Settings::new(NodeId(1), vec![NodeId(1), NodeId(2), NodeId(3)]);
         let replica =
             Replica::new(Now(0), settings, Recovered::default(), Rng::new(1), &CommandClassifier);
-        let wait = ReplicaWait { replicas: 1, index: 3, deadline: Now(0) };
+        let wait =
+            ReplicaWait { replicas: 1, holding: Holding::Synced, index: 3, deadline: Now(0) };
         let mut sync = SyncWait { wait, is_local: true, undrained: Some(Version(20)) };
         for (oldest, unsynced, commit, durable, expected) in [
             (10, 1, 3, 3, (false, 0)),
@@ -205,18 +235,24 @@ mod tests {
 
     #[test]
     fn progress_reaches_the_clients_whose_writes_are_held_and_no_other() {
+        let wait =
+            |holding, replicas, index| ReplicaWait { replicas, holding, index, deadline: Now(0) };
+        let held = |synced: &[Index], applied: &[Index]| {
+            HeldIndexes([(Holding::Synced, synced.to_vec()), (Holding::Applied, applied.to_vec())])
+        };
         let mut waiting = WaitingForReplicas::default();
         for (id, replicas, index) in [(1, 1, 10), (2, 2, 10), (3, 1, 12), (4, 2, 8), (5, 3, 1)] {
-            waiting.add(id, id, &ReplicaWait { replicas, index, deadline: Now(0) });
+            waiting.add(id, id, &wait(Holding::Synced, replicas, index));
         }
-        assert!(waiting.reached(&[]).is_empty());
-        assert_eq!(waiting.reached(&[0, 11, 7]), [1]);
-        assert_eq!(waiting.reached(&[0, 11, 8]), [4]);
+        waiting.add(6, 6, &wait(Holding::Applied, 1, 10));
+        assert!(waiting.reached(&held(&[], &[])).is_empty());
+        assert_eq!(waiting.reached(&held(&[0, 11, 7], &[0, 9, 7])), [1]);
+        assert_eq!(waiting.reached(&held(&[0, 11, 8], &[0, 10, 7])), [4, 6]);
         // A client that waits again has a new goal.
-        waiting.add(2, 2, &ReplicaWait { replicas: 1, index: 13, deadline: Now(0) });
-        assert_eq!(waiting.reached(&[0, 12, 12]), [3]);
+        waiting.add(2, 2, &wait(Holding::Synced, 1, 13));
+        assert_eq!(waiting.reached(&held(&[0, 12, 12], &[])), [3]);
         assert_eq!(waiting.remove(5), Some(5));
-        assert_eq!(waiting.reached(&[Index::MAX; 4]), [2]);
+        assert_eq!(waiting.reached(&held(&[Index::MAX; 4], &[])), [2]);
         assert!(waiting.is_empty() && waiting.goals.is_empty());
     }
 }

@@ -132,7 +132,7 @@
 //! - Locks and real threads: a turn at a shell is one event. `node` has stress tests.
 //! - The sockets of the front end: readiness, partial writes, limits on connections.
 //! - The bytes of peers' frames, which `wire` fuzzes.
-//! - Commands beside reads and writes of keys: INFO, WAIT that really waits, and their like.
+//! - Commands beside reads and writes of keys: INFO, CLIENT LIST and their like.
 //!   `node/left_out.rs` lists each job of a node that connections do without, with the reason.
 //! - Damage to the end of a log, which looks like a torn write.
 //! - The placeholder file that holds space for a snapshot, and the bound on the unsent bytes of a

@@ -183,6 +183,7 @@ fn summary(message: &Message) -> (Purpose, String) {
         Message::Campaign => (Election, "lead in my place".into()),
         Message::FetchState { .. } => (Replication, "fetch my state".into()),
         Message::FetchRefused => (Replication, "snapshot, please".into()),
+        Message::ReportApplied { index } => (Replication, format!("applied {index}?")),
         Message::Forward(_) => (Service, "write, please".into()),
         Message::Refuse { .. } => (Service, "refused".into()),
         Message::ReadIndex { .. } => (Service, "may I read?".into()),

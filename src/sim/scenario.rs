@@ -93,6 +93,8 @@ pub enum Scenario {
     IdleClaims,
     /// An eventual write that WAITAOF has reported as synced survives the death of its node.
     SyncedWrites,
+    /// WAIT at the leader counts a follower once its readers see the write, and no later.
+    AppliedWrites,
     /// A publication reaches the other members of a group whose leader has just died.
     Publication,
     /// With keyspace notifications, a message leaves before another group does a later write.

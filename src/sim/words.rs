@@ -69,6 +69,7 @@ pub fn message(message: &Message) -> String {
         Message::Campaign => "hands over: campaign".into(),
         Message::FetchState { index } => format!("fetch the state from {index} on"),
         Message::FetchRefused => "wants the whole snapshot".into(),
+        Message::ReportApplied { index } => format!("report once {index} is applied"),
     }
 }
 

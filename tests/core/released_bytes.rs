@@ -37,7 +37,9 @@ use nodesync::wire::{self, Frame, LongMessage};
 
 /// Variants outside of commands that came after the last release, each with the file that guards
 /// it: a node may write one only above [`Level::RELEASED`]. (A command states its level itself.)
-const UNRELEASED: &[&str] = &[];
+const UNRELEASED: &[&str] = &[
+    "ReportApplied", // src/raft/replica/raft/applied.rs
+];
 
 /// Bytes of a frame's length and checksum.
 const FRAME_HEAD_LEN: usize = 8;

@@ -28,8 +28,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use nodesync_base::types::Index;
-use nodesync_service::{Signal, WORK_PERMITS_MAX, WaitingForReplicas};
+use nodesync_service::{HeldIndexes, Signal, WORK_PERMITS_MAX, WaitingForReplicas};
 use parking_lot::Mutex;
 
 use super::registry::ConnectedClient;
@@ -142,9 +141,8 @@ impl Waits {
         self.want_replicas.load(Ordering::Relaxed)
     }
 
-    /// Wakes the clients whose writes are held by enough other nodes. `held[n]` is the latest log
-    /// index that `n` other nodes hold, and `held[0]` the latest on the disk of this node.
-    pub fn replicated(&self, held: &[Index]) {
+    /// Wakes the clients whose writes are held by enough other nodes.
+    pub fn replicated(&self, held: &HeldIndexes) {
         let mut replicas = self.replicas.lock();
         let woken = replicas.reached(held);
         self.want_replicas.store(!replicas.is_empty(), Ordering::Relaxed);

@@ -20,7 +20,7 @@ use nodesync_protocol::{
     BlockingPop, CommandStats, Job, JobEnd, MigrateRequest, NodeRequest, Profile, Push, Reply,
     RunKeys, SubscriptionChange, UnblockMode,
 };
-use nodesync_raft::replica::Status;
+use nodesync_raft::replica::{Input, Status};
 use nodesync_service::{
     Administration, AwaitedEntry, BlockedId, BlockingPops, CancelToken, ChangeSource, Compacted,
     FeedPage, KeyTracking, Monitoring, NodeCommands, NodeState, PopState, RedisReplicas,
@@ -244,6 +244,11 @@ impl WakeUps for ClientView<'_> {
             self.client.block();
         }
         self.shared.core.waits.add(self.client, signal);
+        if let Signal::Replicas(wait) = signal
+            && let Some(index) = wait.index_to_apply()
+        {
+            self.shared.core.step([Input::AwaitApplied(index)]);
+        }
     }
 
     fn waker(&self) -> Waker {

@@ -41,8 +41,8 @@ use nodesync_raft::replica::{
     Status, WalRecord,
 };
 use nodesync_service::{
-    AfterStep, Answer, Answers, ApplyWork, ChangeSource, Coalescer, Outside, ReplyTo, Request,
-    RequestHandle, Shell, held_indexes,
+    AfterStep, Answer, Answers, ApplyWork, ChangeSource, Coalescer, HeldIndexes, Outside, ReplyTo,
+    Request, RequestHandle, Shell,
 };
 use nodesync_store::{Snapshot, Store};
 use parking_lot::Mutex;
@@ -139,7 +139,7 @@ struct RestOfTurn {
     after: AfterStep,
     term: Term,
     /// The last index that each replica holds, if clients wait for that.
-    held: Option<Vec<Index>>,
+    held: Option<HeldIndexes>,
     /// True if a value has changed that clients may wait for.
     has_progress: bool,
 }
@@ -245,7 +245,7 @@ impl Core {
         let result = act(&mut shell, now);
         shell.route(&mut turn, &mut after);
         let (term, has_progress) = self.publish(&shell, now);
-        let held = self.waits.want_replicas().then(|| held_indexes(&shell.replica().status()));
+        let held = self.waits.want_replicas().then(|| HeldIndexes::of(&shell.replica().status()));
         (result, RestOfTurn { links: turn.links, after, term, held, has_progress })
     }
 

@@ -295,6 +295,7 @@ impl<'a> Applier<'a> {
                 self.defrag.take_turn(&mut self.writer, &self.snapshots);
                 self.residency.begin_snapshot(&mut self.writer, &mut self.snapshots);
             }
+            ApplyWork::Report => core.step([Input::Applied(self.writer.applied().index)]),
             ApplyWork::Read(..) | ApplyWork::RefuseReads(_) => {
                 debug_assert!(false, "reads are parked, not applied");
             }

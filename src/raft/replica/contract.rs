@@ -214,6 +214,10 @@ pub enum Input {
     ServesQueries(bool),
     /// This node's place among the members with long requests. Heartbeats pass it on.
     RequestTicket(Option<u64>),
+    /// A client waits until other members have applied the log up to this committed index.
+    AwaitApplied(Index),
+    /// The answer to [`Apply::Report`]: the store has applied the log up to here.
+    Applied(Index),
     /// A decision of repair.
     Repair(RepairInput),
     /// The node is about to stop: take no new requests, hand the leadership over.
@@ -292,6 +296,8 @@ pub enum Apply {
     Snapshot(SnapshotMeta),
     /// Refuse the reads that wait for later entries: this node does not get any.
     RefuseReads(Rejected),
+    /// Report the applied index by [`Input::Applied`], after the work before this one.
+    Report,
 }
 
 /// An event for the node's own log.

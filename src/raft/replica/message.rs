@@ -93,6 +93,12 @@ pub enum Message {
     },
     /// The answer of a follower that wants the whole snapshot instead.
     FetchRefused,
+    /// The leader asks for a heartbeat once the receiver has applied the log up to `index`, because
+    /// a client waits for that. From level 11 on.
+    ReportApplied {
+        /// A committed index that the receiver has acknowledged.
+        index: Index,
+    },
 }
 
 /// A sign of life, with the positions that repair a lost message.
@@ -106,6 +112,9 @@ pub struct Heartbeat {
     pub last: Index,
     /// From a follower: its durable log is known to equal the leader's of this term up to here.
     pub matched: Index,
+    /// From a follower: its store has applied the log up to here. 0 in the echo of a read round,
+    /// and below level 11.
+    pub applied: Index,
     /// From a leader: its current read round. A follower that sees a new one answers at once.
     pub read_round: u64,
     /// From a follower: the echo, the latest read round that it has seen in this term.

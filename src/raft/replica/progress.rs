@@ -98,6 +98,10 @@ pub struct Progress {
     pub commit_sent: Index,
     /// Clients of this follower may wait for the commit of entries up to here.
     pub commit_wanted: Index,
+    /// The follower's store has applied the log up to here, or further.
+    pub applied: Index,
+    /// The highest index for which the follower was asked to report that it has applied it.
+    pub applied_asked: Index,
     /// The moment since which it has been alive, fit and nearly caught up without a break.
     pub ready_since: Option<Now>,
     /// Until then it may be silent because it loads a snapshot by a restart.
@@ -121,6 +125,8 @@ impl Progress {
             moved_at: now,
             commit_sent: 0,
             commit_wanted: 0,
+            applied: 0,
+            applied_asked: 0,
             ready_since: None,
             loads_until: None,
             catches_up_from: None,

@@ -177,6 +177,9 @@ pub struct PeerStatus {
     /// At a leader: the peer's durable log equals the leader's up to here, and the replication
     /// state.
     pub progress: Option<(Index, &'static str)>,
+    /// At a leader: the peer has synced and applied the log up to here. Below level 11 no peer
+    /// reports what it has applied, so its sync must do.
+    pub applied: Option<Index>,
 }
 
 impl PeerStatus {
@@ -204,6 +207,7 @@ impl PeerStatus {
             last: heartbeat.map(|it| it.last),
             matched: known_match(id, peer, raft),
             progress: raft.progress(id).map(|it| (it.matched, it.state_name())),
+            applied: raft.applied_by(id),
         }
     }
 

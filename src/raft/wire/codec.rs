@@ -39,6 +39,7 @@ pub(super) mod kind {
     pub const FETCH_STATE: u8 = 20;
     pub const FETCH_REFUSED: u8 = 21;
     pub const REPAIR: u8 = 22;
+    pub const REPORT_APPLIED: u8 = 23;
 }
 
 /// The content of a frame. The ends of the link are known from its handshake.
@@ -135,6 +136,10 @@ pub(super) fn put_content(envelope: &Envelope, out: &mut Vec<u8>, share: Share<'
             out.put_u64_le(*index);
         }
         Message::FetchRefused => head(out, kind::FETCH_REFUSED, term),
+        Message::ReportApplied { index } => {
+            head(out, kind::REPORT_APPLIED, term);
+            out.put_u64_le(*index);
+        }
     }
 }
 
@@ -239,7 +244,8 @@ fn put_heartbeat(out: &mut Vec<u8>, heartbeat: &Heartbeat) {
             | u8::from(heartbeat.standby_is_outgrown) << 1
             | u8::from(heartbeat.standby_memory_max.is_some()) << 2
             | u8::from(heartbeat.timing.is_some()) << 3
-            | u8::from(has_limit && heartbeat.memory_limit.has_process()) << 4,
+            | u8::from(has_limit && heartbeat.memory_limit.has_process()) << 4
+            | u8::from(heartbeat.applied > 0) << 5,
     );
     put_u64s(out, heartbeat.standby_memory_max.as_slice());
     // One byte, from its lowest bit on. A memory limit, a headroom and a ticket stand at the end.
@@ -266,6 +272,9 @@ fn put_heartbeat(out: &mut Vec<u8>, heartbeat: &Heartbeat) {
     put_u64s(out, heartbeat.request_ticket.as_slice());
     if let Some(timing) = &heartbeat.timing {
         timing.put(out);
+    }
+    if heartbeat.applied > 0 {
+        out.put_u64_le(heartbeat.applied);
     }
 }
 
@@ -346,6 +355,7 @@ fn take_message(reader: &mut Reader<'_>, kind: u8, body: &Bytes) -> Result<Messa
         kind::CAMPAIGN => Message::Campaign,
         kind::FETCH_STATE => Message::FetchState { index: reader.u64("index")? },
         kind::FETCH_REFUSED => Message::FetchRefused,
+        kind::REPORT_APPLIED => Message::ReportApplied { index: reader.u64("index")? },
         _ => return Err(Malformed("kind")),
     })
 }
@@ -396,7 +406,7 @@ fn take_heartbeat(reader: &mut Reader<'_>) -> Result<Heartbeat, Malformed> {
         // The fields are read in the order in which they stand here.
         voter: {
             standing = reader.u8("voter")?;
-            if standing >> 5 != 0 {
+            if standing >> 6 != 0 {
                 return Err(Malformed("voter"));
             }
             standing & 1 != 0
@@ -431,7 +441,13 @@ fn take_heartbeat(reader: &mut Reader<'_>) -> Result<Heartbeat, Malformed> {
         serves_queries: health & 32 != 0,
         request_ticket: (health & 64 != 0).then(|| reader.u64("request ticket")).transpose()?,
         timing: (standing & 8 != 0).then(|| Timing::take(reader).map(Box::new)).transpose()?,
+        applied: if standing & 32 != 0 { take_applied(reader)? } else { 0 },
     })
+}
+
+/// One byte form for each value: an applied index of 0 is left out.
+fn take_applied(reader: &mut Reader<'_>) -> Result<u64, Malformed> {
+    Some(reader.u64("applied index")?).filter(|index| *index > 0).ok_or(Malformed("applied index"))
 }
 
 fn take_append(reader: &mut Reader<'_>, body: &Bytes) -> Result<Append, Malformed> {

@@ -107,6 +107,7 @@ fn heartbeat() -> impl Strategy<Value = Heartbeat> {
                 commit,
                 last,
                 matched,
+                applied: disk_headroom.map_or(0, u64::reverse_bits),
                 read_round,
                 read_round_seen,
                 incarnation,
@@ -189,6 +190,7 @@ fn message() -> impl Strategy<Value = Message> {
         Just(Message::Campaign),
         any::<u64>().prop_map(|index| Message::FetchState { index }),
         Just(Message::FetchRefused),
+        any::<u64>().prop_map(|index| Message::ReportApplied { index }),
     ]
 }
 

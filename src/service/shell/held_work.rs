@@ -21,7 +21,10 @@ impl BlockedApplyQueue {
     pub fn admit(&mut self, work: ApplyWork, writer: &Writer) -> Option<ApplyWork> {
         let follows_the_log = match work {
             ApplyWork::Entries(_) | ApplyWork::Stored(_) | ApplyWork::Snapshot(_) => true,
-            ApplyWork::Restore(_) | ApplyWork::Read(..) | ApplyWork::RefuseReads(_) => false,
+            ApplyWork::Restore(_)
+            | ApplyWork::Read(..)
+            | ApplyWork::RefuseReads(_)
+            | ApplyWork::Report => false,
         };
         if writer.blocked().is_none() || !follows_the_log {
             return Some(work);

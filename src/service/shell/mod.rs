@@ -560,6 +560,7 @@ impl Shell {
                 Apply::Stored(entries) => ApplyWork::Stored(entries),
                 Apply::Snapshot(meta) => ApplyWork::Snapshot(meta),
                 Apply::RefuseReads(reason) => ApplyWork::RefuseReads(reason),
+                Apply::Report => ApplyWork::Report,
                 Apply::Restore(_) => match self.arrived.take() {
                     Some(snapshot) => ApplyWork::Restore(snapshot),
                     None => continue, // `failure` has checked that there is one.

@@ -24,6 +24,8 @@ pub enum ApplyWork {
     Snapshot(SnapshotMeta),
     /// Refuse all reads that wait for an index.
     RefuseReads(Rejected),
+    /// Step the replica with the applied index, for a WAIT at the leader.
+    Report,
 }
 
 /// Takes the script calls that followers delegate to the leader, for the node's scripts to run.

@@ -99,6 +99,10 @@ impl Node<'_> {
                 self.wake_for_progress();
             }
             Some(ApplyWork::Snapshot(meta)) => self.take_snapshot(meta),
+            Some(ApplyWork::Report) => {
+                let applied = Input::Applied(process.writer.applied().index);
+                self.turn(|process, now| process.shell.step(now, applied));
+            }
             None => {}
         }
         let Some(process) = &mut self.machine.process else { return };

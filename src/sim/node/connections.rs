@@ -14,7 +14,7 @@ use nodesync_protocol::{
     AccessControl, BlockingPop, Job, JobEnd, Limits, NodeRequest, Profile, Push, Reply, ServerInfo,
     SubscriptionChange,
 };
-use nodesync_raft::replica::Status;
+use nodesync_raft::replica::{Input, Status};
 use nodesync_service::{
     BlockedId, BlockingPops, ClientAnswer, Compacted, Connection, FeedPage, InFlight, LoopClient,
     Next, NodeCommands, NodeState, PopState, RedisReplicas, Request, Requester, SearchEnd,
@@ -50,6 +50,8 @@ pub struct RecordingView<'a> {
     local_reads: RefCell<Vec<(Key, Outcome)>>,
     /// The key that an eventual session increments.
     incremented: Cell<Option<Key>>,
+    /// The index that a WAIT wants the other members to apply.
+    pub awaited_index: Cell<Option<Index>>,
     /// What the client publishes and listens to.
     pub talk: RefCell<Vec<Talk>>,
     /// The jobs for readers. Without a list they run at once.
@@ -74,6 +76,7 @@ impl<'a> RecordingView<'a> {
             connection: Default::default(),
             local_reads: Default::default(),
             incremented: Default::default(),
+            awaited_index: Default::default(),
             talk: Default::default(),
             reads: None,
             woken: LazyCell::default(),
@@ -363,7 +366,10 @@ impl Node<'_> {
             let next = on_loop(|| connection.next_overlapping(&view, &coalescer, client));
             let requester = connection.requester(client);
             let in_flight = connection.in_flight();
-            let RecordingView { incremented, local_reads, reads, .. } = view;
+            let RecordingView { incremented, local_reads, reads, awaited_index, .. } = view;
+            if let Some(index) = awaited_index.get() {
+                self.turn(|process, now| process.shell.step(now, Input::AwaitApplied(index)));
+            }
             self.threads().submit_reads(number, reads);
             self.threads().wake_scripts();
             self.threads().wake_search();

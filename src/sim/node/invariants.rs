@@ -78,7 +78,7 @@ impl Node<'_> {
                 self.oracle.replicas[node].note_snapshot(meta.index);
             }
             ApplyWork::Read(index, reply_to) => self.check_granted(*index, reply_to),
-            ApplyWork::Snapshot(_) | ApplyWork::RefuseReads(_) => {}
+            ApplyWork::Snapshot(_) | ApplyWork::RefuseReads(_) | ApplyWork::Report => {}
         }
     }
 

@@ -19,15 +19,22 @@ use nodesync_service::{
 use super::connections::RecordingView;
 use crate::state::sleepers::Sleeper;
 
-/// Of the signals, only the node's progress wakes a client. Readers of CHANGES look again at random
-/// times (`workloads/feed_readers.rs`), no client calls WAIT or CLIENT UNBLOCK, and a permit is
-/// always free.
+/// Of the signals, only the progress of the node and of its replicas wakes a client. Readers of
+/// CHANGES look again at random times (`workloads/feed_readers.rs`), no client calls CLIENT
+/// UNBLOCK, and a permit is always free.
 /// Clients that wait for an element or a script are woken by `pops` and `scripts`.
 impl WakeUps for RecordingView<'_> {
     fn wake_at(&self, signal: &Signal) {
         // Talkers and readers of changes have no connection to wake: they ask again by themselves.
-        if matches!(signal, Signal::Progress) && self.has_connection() {
-            self.process.awaiting_progress.borrow_mut().insert(self.connection);
+        let (process, connection) = (self.process, self.connection);
+        match signal {
+            _ if !self.has_connection() => {}
+            Signal::Progress => _ = process.awaiting_progress.borrow_mut().insert(connection),
+            Signal::Replicas(wait) => {
+                process.awaiting_replicas.borrow_mut().add(connection as u64, connection, wait);
+                self.awaited_index.set(wait.index_to_apply());
+            }
+            Signal::Change | Signal::Permit => {}
         }
     }
 
@@ -36,7 +43,11 @@ impl WakeUps for RecordingView<'_> {
         woken.waker(Sleeper::Connection(self.connection))
     }
 
-    fn end_wait(&self) {}
+    fn end_wait(&self) {
+        if self.has_connection() {
+            self.process.awaiting_replicas.borrow_mut().remove(self.connection as u64);
+        }
+    }
 
     fn unblocked(&self) -> Option<UnblockMode> {
         None

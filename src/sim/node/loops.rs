@@ -12,7 +12,7 @@ use std::time::Duration;
 use nodesync_base::clock::Now;
 use nodesync_base::types::{Index, Write};
 use nodesync_groups::GroupInput;
-use nodesync_service::{Answer, ClientAnswer, ReplyTo, Request, SharedAnswer, Ticket};
+use nodesync_service::{Answer, ClientAnswer, HeldIndexes, ReplyTo, Request, SharedAnswer, Ticket};
 
 use super::handle::Node;
 use super::threads::Threads;
@@ -27,6 +27,18 @@ impl Node<'_> {
         let Some(process) = &self.machine.process else { return };
         for connection in process.awaiting_progress.take() {
             self.coverage.wake_ups += 1;
+            let owner = self.connections[connection].node;
+            self.threads_at(owner).has_turn_soon(connection);
+        }
+    }
+
+    /// Wakes the connections whose WAIT or WAITAOF has reached its goal.
+    pub(super) fn wake_for_replicas(&mut self) {
+        let waits = |process: &&Process| !process.awaiting_replicas.borrow().is_empty();
+        let Some(process) = self.machine.process.as_ref().filter(waits) else { return };
+        let held = HeldIndexes::of(&process.shell.replica().status());
+        let woken = process.awaiting_replicas.borrow_mut().reached(&held);
+        for connection in woken {
             let owner = self.connections[connection].node;
             self.threads_at(owner).has_turn_soon(connection);
         }

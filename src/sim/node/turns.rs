@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use nodesync_base::clock::Now;
 use nodesync_raft::replica::detector::Liveness;
-use nodesync_raft::replica::{Alarm, Envelope, Event, Input, Unusable};
+use nodesync_raft::replica::{Alarm, Envelope, Event, Input, Message, Unusable};
 use nodesync_service::{AfterStep, Answer, FatalError};
 
 use super::handle::Node;
@@ -44,6 +44,7 @@ impl Node<'_> {
         if process.awaited_state() != before {
             self.wake_for_progress();
         }
+        self.wake_for_replicas();
         if has_delegated {
             self.threads().wake_scripts();
         }
@@ -151,6 +152,14 @@ impl Node<'_> {
                 vote,
             ));
             self.threads().after_vote();
+        }
+        // WAIT promises its client that a follower which it counts shows the write to readers.
+        if let (Message::Heartbeat(heartbeat), Some(process)) =
+            (&envelope.message, &self.machine.process)
+            && heartbeat.applied > process.writer.applied().index
+        {
+            let how = format!("#{} reports {}", self.position, heartbeat.applied);
+            self.journal.fail("a node reports only entries that it has applied", how);
         }
         self.oracle.eventual.note_sent(self.position, &envelope, &self.oracle.log);
         let to = envelope.to;

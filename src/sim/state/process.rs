@@ -15,7 +15,7 @@ use nodesync_script_runs::Scripts;
 use nodesync_service::{
     ApplyWork, CommandClassifier, Delegate, DuplicateFilter, ErrorCounts, Evictor, Feed,
     ParkedReads, RedisReplicas, ReplyTo, Request, RequestHandle, Shell, Subscriptions, Sweeper,
-    Ticket, WaitingPops,
+    Ticket, WaitingForReplicas, WaitingPops,
 };
 use nodesync_store::{DefragCursor, DefragSchedule, StoreMemory, Writer};
 
@@ -90,6 +90,8 @@ pub struct Process {
     pub loops: ClientLoops,
     /// The connections that wait for [`Signal::Progress`](nodesync_service::Signal::Progress).
     pub awaiting_progress: RefCell<BTreeSet<usize>>,
+    /// The connections that wait in WAIT or WAITAOF.
+    pub awaiting_replicas: RefCell<WaitingForReplicas<usize>>,
     pub woken: Woken,
     pub gauge: SimGauge,
     /// The connections that wait for elements.
@@ -210,6 +212,7 @@ impl Process {
             defrag_cursor: None,
             parked_reads: ParkedReads::default(),
             awaiting_progress: RefCell::default(),
+            awaiting_replicas: RefCell::default(),
             woken: Woken::default(),
             gauge: SimGauge::default(),
             pops: RefCell::default(),

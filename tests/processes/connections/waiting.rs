@@ -79,6 +79,34 @@ fn wait_ends_when_a_node_that_was_missing_has_the_writes() {
 }
 
 #[test]
+fn wait_at_the_leader_makes_a_write_readable_at_the_followers() {
+    let _shared = shared();
+    for io in ["poll", "threads"] {
+        let cluster = Cluster::start(3, &["--request-timeout", FOR_EVER, "--io", io]);
+        cluster.wait_until_led_by(cluster.nodes[2].port);
+        let mut writer = cluster.nodes[2].resp();
+        let mut readers = [cluster.nodes[0].resp(), cluster.nodes[1].resp()];
+        readers.iter_mut().for_each(|reader| _ = ask(reader, "READONLY"));
+        // A command on a stream waits for the feature level of a new cluster.
+        ask(&mut writer, "XADD stream * field value");
+        for number in 0..30 {
+            let set = format!("SET k {number}");
+            let eventual = format!("WITH eventual {set}");
+            let writes: [&[&str]; 3] = [&[&set], &[&eventual], &["MULTI", &set, "EXEC"]];
+            writes[number % 3].iter().for_each(|line| _ = ask(&mut writer, line));
+            assert_eq!(ask(&mut writer, "WAIT 2 0"), Reply::Integer(2));
+            for reader in &mut readers {
+                assert_eq!(ask(reader, "GET k"), ask(&mut writer, "GET k"), "{io} {number}");
+            }
+        }
+        // The heartbeats tell the leader, also if no WAIT waits.
+        writer.set("k", "last");
+        let is_known = || (ask(&mut writer, "WAIT 0 0") == Reply::Integer(2)).then_some(());
+        eventually("WAIT 0 counts both followers", SOON, is_known);
+    }
+}
+
+#[test]
 fn writes_that_a_pause_holds_back_are_done_after_it() {
     let _shared = shared();
     for io in ["poll", "threads"] {

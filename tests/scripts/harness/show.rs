@@ -61,6 +61,7 @@ pub fn message(message: &Message) -> String {
         Message::Campaign => "Campaign".to_owned(),
         Message::FetchState { index } => format!("FetchState {index}"),
         Message::FetchRefused => "FetchRefused".to_owned(),
+        Message::ReportApplied { index } => format!("ReportApplied {index}"),
     }
 }
 

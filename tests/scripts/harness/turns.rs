@@ -159,6 +159,9 @@ impl Cluster {
             ApplyWork::RefuseReads(reason) => {
                 self.process(id).parked_reads.refuse(reason, &mut answers);
             }
+            ApplyWork::Report => {
+                inputs.push(Input::Applied(self.process(id).writer.applied().index))
+            }
             ApplyWork::Restore(snapshot) => {
                 self.say(id, format!("restores the snapshot {}", show::meta(&snapshot.meta())));
                 let process = self.process(id);

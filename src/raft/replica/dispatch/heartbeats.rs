@@ -8,7 +8,9 @@ use super::Replica;
 use crate::replica::admission::disk_space::log_limit_of;
 use crate::replica::detector::Liveness;
 use crate::replica::peers::timeouts::{Measurements, Timeouts, acknowledgement_time_of};
-use crate::replica::{Cause, Effects, Envelope, Event, Heartbeat, Message, Standing, Timing};
+use crate::replica::{
+    Apply, Cause, Effects, Envelope, Event, Heartbeat, Message, Standing, Timing,
+};
 
 /// The time without an answer after which a follower sends its requests again, in reply
 /// timeouts. A link that stays up loses nothing, so this is the last resort.
@@ -17,10 +19,16 @@ const RESEND_TIMEOUTS: u32 = 2;
 impl Replica {
     /// The heartbeat for `to`.
     pub(super) fn heartbeat(&self, now: Now, to: NodeId) -> Envelope {
-        self.heartbeat_with(now, to, None)
+        self.heartbeat_with(now, to, None, 0)
     }
 
-    fn heartbeat_with(&self, now: Now, to: NodeId, timing: Option<Timing>) -> Envelope {
+    fn heartbeat_with(
+        &self,
+        now: Now,
+        to: NodeId,
+        timing: Option<Timing>,
+        applied: Index,
+    ) -> Envelope {
         let (founder, admitted) = match &self.raft.hard().standing {
             Standing::Blank => (None, false),
             Standing::CatchingUp | Standing::RolledBack => (None, true),
@@ -35,6 +43,7 @@ impl Replica {
             commit: self.raft.commit(),
             last: self.raft.log().last_index(),
             matched: self.raft.matched().min(taken),
+            applied,
             read_round: self.raft.reads().round(),
             read_round_seen: self.raft.reads().round_seen(),
             incarnation: self.joining.incarnation(),
@@ -137,8 +146,30 @@ impl Replica {
         self.checkpoints.compare(now, &self.raft, &self.peers, effects);
 
         // The heartbeats come last, so that they show the results of all this.
+        let reports_applied = self.raft.level().rules().reports_applied;
+        let applied = if reports_applied { self.memory.applied() } else { 0 };
         for peer in self.peers.ids() {
-            effects.send.push(self.heartbeat_with(now, peer, self.timing(now, peer)));
+            effects.send.push(self.heartbeat_with(now, peer, self.timing(now, peer), applied));
+        }
+    }
+
+    /// Takes in the leader's request for the applied index, once the store has reached `index`.
+    pub(super) fn receive_report_applied(
+        &mut self,
+        from: NodeId,
+        index: Index,
+        effects: &mut Effects,
+    ) {
+        if self.raft.leader() == Some(from) {
+            self.learn_commit(index, effects);
+            effects.apply.push(Apply::Report);
+        }
+    }
+
+    /// Answers that request. The level has not fallen since, so any later leader reads the answer.
+    pub(super) fn report_applied(&self, now: Now, applied: Index, effects: &mut Effects) {
+        if let Some(leader) = self.raft.leader().filter(|_| !self.raft.is_leader()) {
+            effects.send.push(self.heartbeat_with(now, leader, None, applied));
         }
     }
 

@@ -274,6 +274,8 @@ impl Replica {
             Input::CheckpointApplied { index, digest } => {
                 self.checkpoints.note_applied(index, digest);
             }
+            Input::AwaitApplied(index) => self.raft.await_applied(index, effects),
+            Input::Applied(index) => self.report_applied(now, index, effects),
             Input::Repair(input) => self.take_repair(now, input, effects),
             Input::Stop => self.stop(now, effects),
         }
@@ -407,6 +409,7 @@ impl Replica {
             Message::ReadIndexReply { position, index } => {
                 self.receive_read_index_reply(from, position, index, effects);
             }
+            Message::ReportApplied { index } => self.receive_report_applied(from, index, effects),
             Message::Campaign => self.receive_campaign(now, from, effects),
             Message::FetchState { index } => {
                 self.state_fetch.receive_request(from, index, &self.raft, effects)

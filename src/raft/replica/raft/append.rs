@@ -224,6 +224,9 @@ impl Raft {
                 if progress.next <= last {
                     effects.pull.push(from);
                 }
+                if progress.applied_asked < leader.applied_wanted {
+                    self.ask_for_applied(from, effects);
+                }
                 has_grown
             }
             // Entries in memory open the window, but count for no commit.

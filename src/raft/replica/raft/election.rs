@@ -172,6 +172,7 @@ impl Raft {
             term_start: last + 1,
             uncommitted_bytes: self.uncommitted().map(Entry::encoded_len).sum(),
             broadcast_at: Now(u64::MAX),
+            applied_wanted: 0,
             transfer: None,
         });
         self.reads.begin_leading();

@@ -78,6 +78,7 @@ impl Raft {
         let last = self.log.last_index();
         let lacks_commit = heartbeat.commit < self.commit;
         let progress = self.progress_mut(from)?;
+        progress.applied = progress.applied.max(heartbeat.applied);
         // The log is shorter than what the follower acknowledged: it has lost its disk.
         let has_lost_entries = heartbeat.last < progress.matched;
         // The last acknowledgement of a killed process can arrive after the link to the next one.

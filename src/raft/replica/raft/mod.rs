@@ -49,6 +49,7 @@
 //! - There are no reads by lease, and no joint consensus.
 
 mod append;
+mod applied;
 mod commit;
 mod durability;
 mod election;
@@ -145,6 +146,8 @@ struct Leader {
     uncommitted_bytes: usize,
     /// The moment at which all followers get the commit index, unless it advances before.
     broadcast_at: Now,
+    /// Clients wait until the followers have applied the log up to here ([`applied`]).
+    applied_wanted: Index,
     transfer: Option<Transfer>,
 }
 

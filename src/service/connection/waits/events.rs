@@ -8,6 +8,7 @@ use std::time::Duration;
 use nodesync_base::clock::Now;
 use nodesync_base::types::{MemberChange, Unknown};
 use nodesync_protocol::{MigrateRequest, NodeRequest, Reply};
+use nodesync_raft::replica::RoleName;
 use nodesync_store::{Pending, ReaderJob, Store};
 
 use super::{OTHER_RIGHTS, must_await_progress, waiting_time};
@@ -15,12 +16,12 @@ use crate::connection::{Connection, Next};
 use crate::discovery::sentinel::ELECTION_WAIT_MAX;
 use crate::feed::{ChangesCursor, ChangesProgress, NO_FEED};
 use crate::node_view::{NodeView, Signal};
-use crate::wait::{ReplicaWait, SyncWait};
+use crate::wait::{Holding, ReplicaWait, SyncWait};
 
 /// The most times that MEMBER repeats its change without an event, within the request time-out.
 const MEMBER_RETRIES: u32 = 20;
 
-/// WAITAOF polls at this interval while the client's eventual writes have not reached the log. No
+/// WAIT and WAITAOF poll at this interval while the client's eventual writes are not in the log. No
 /// event reports that they have left this node's backlog, or that they are synced outside the log.
 const BACKLOG_PAUSE: Duration = Duration::from_millis(20);
 
@@ -29,10 +30,8 @@ const SAVE_PAUSE: Duration = Duration::from_millis(10);
 
 /// The event that a command waits for.
 pub(crate) enum AwaitedEvent {
-    /// WAIT: enough other nodes hold the writes.
-    Replicas(ReplicaWait),
-    /// WAITAOF: enough nodes have synced the writes.
-    Syncs(Box<SyncWait>),
+    /// WAIT and WAITAOF: enough nodes hold the writes.
+    Replicas(Box<SyncWait>),
     /// INFO: a reader thread has visited all keys.
     KeySizes(Pending<Reply>),
     /// CHANGES: a key has changed.
@@ -50,7 +49,12 @@ impl AwaitedEvent {
     /// The event of a WAIT.
     pub fn replicas(conn: &Connection, view: &impl NodeView, count: i64, timeout_ms: u64) -> Self {
         let (now, status) = (view.now(), view.status());
-        Self::Replicas(ReplicaWait::new(now, &status, count, timeout_ms, conn.request_timeout))
+        let limit = conn.request_timeout;
+        let wait = ReplicaWait::new(now, &status, Holding::Applied, count, timeout_ms, limit);
+        // A follower never learns what the others have applied, so it promises no reads.
+        let awaits_drain = conn.has_stamped && status.role == RoleName::Leader;
+        let undrained = status.undrained.filter(|_| awaits_drain).map(|(_, newest)| newest);
+        Self::Replicas(Box::new(SyncWait { wait, is_local: false, undrained }))
     }
 
     /// The event of a WAITAOF.
@@ -62,23 +66,16 @@ impl AwaitedEvent {
         timeout_ms: u64,
     ) -> Self {
         let (now, status) = (view.now(), view.status());
-        let wait = ReplicaWait::new(now, &status, count, timeout_ms, conn.request_timeout);
+        let limit = conn.request_timeout;
+        let wait = ReplicaWait::new(now, &status, Holding::Synced, count, timeout_ms, limit);
         let undrained = status.undrained.filter(|_| conn.has_stamped).map(|(_, newest)| newest);
-        Self::Syncs(Box::new(SyncWait { wait, is_local, undrained }))
+        Self::Replicas(Box::new(SyncWait { wait, is_local, undrained }))
     }
 
     /// Ends the command if the event has come.
     pub fn poll(&mut self, conn: &mut Connection, view: &impl NodeView) -> Option<Next> {
         match self {
-            AwaitedEvent::Replicas(wait) => {
-                view.wake_at(&Signal::Replicas(*wait));
-                let Some(holding) = wait.result(waiting_time(view), &view.status()) else {
-                    return conn.sleep_until(wait.deadline);
-                };
-                conn.end_wait(view, Reply::Integer(holding));
-                None
-            }
-            AwaitedEvent::Syncs(sync) => await_syncs(conn, view, sync),
+            AwaitedEvent::Replicas(sync) => await_replicas(conn, view, sync),
             AwaitedEvent::KeySizes(info) => match info.take() {
                 Some(reply) => conn.reply(view, reply),
                 None => conn.sleep_until_woken(view),
@@ -101,13 +98,21 @@ impl AwaitedEvent {
     }
 }
 
-fn await_syncs(conn: &mut Connection, view: &impl NodeView, sync: &mut SyncWait) -> Option<Next> {
+fn await_replicas(
+    conn: &mut Connection,
+    view: &impl NodeView,
+    sync: &mut SyncWait,
+) -> Option<Next> {
     let before = sync.synced(&view.status());
     let (is_here, holders) = before;
     let has_holders = holders >= sync.wait.replicas;
     if has_holders && (is_here || !sync.is_local) || waiting_time(view) >= sync.wait.deadline {
         let counts = [i64::from(is_here), holders as i64];
-        conn.end_wait(view, Reply::Array(counts.map(Reply::Integer).into()));
+        let reply = match sync.wait.holding {
+            Holding::Synced => Reply::Array(counts.map(Reply::Integer).into()),
+            Holding::Applied => Reply::Integer(holders as i64),
+        };
+        conn.end_wait(view, reply);
         return None;
     }
     if sync.undrained.is_some() {

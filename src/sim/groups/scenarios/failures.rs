@@ -34,6 +34,35 @@ pub(super) fn await_syncs(stage: &mut ClusterStage) {
     stage.expect(B, "WITH eventual GET k{b}", r#""2""#);
 }
 
+pub(super) fn await_readable_writes(stage: &mut ClusterStage) {
+    let (leader, lagging) = (Address { group: B, node: LEADER }, follower(B).node);
+    for (value, mode) in [(1, "strong"), (2, "eventual")] {
+        // The follower syncs the write, and does not apply it.
+        stage.act(B, |world| world.threads(lagging).stall_apply(true));
+        let lines = format!("WITH {mode} SET k{{b}} {value}; WAIT 2 400");
+        let writer = stage.send_lines(leader, &lines);
+        stage.expect_reply(&writer, "1");
+        stage.act(B, |world| world.threads(lagging).stall_apply(false));
+        let writer = stage.send_more(&writer, "WAIT 2 2000");
+        stage.expect_reply(&writer, "2");
+        stage.expect(B, "READONLY; GET k{b}", &format!(r#""{value}""#));
+    }
+    // If each WAIT had to wait for a heartbeat, the series would take as many intervals.
+    let (rounds, begun) = (20, stage.now());
+    let writer = stage.send_lines(leader, &["INCR n{b}; WAIT 2 2000"; 20].join("; "));
+    stage.expect_reply(&writer, "2");
+    let (took, heartbeat) =
+        (stage.now().since(begun), stage.worlds()[B].view().plan.settings.heartbeat_interval);
+    stage.demand(HOLDS, &format!("{took:?} is prompt"), took < heartbeat * rounds / 2);
+    stage.expect(B, "READONLY; GET n{b}", &format!(r#""{rounds}""#));
+    // A follower confirms a majority, whatever the others have applied.
+    stage.act(B, |world| world.threads(1).stall_apply(true));
+    stage.expect(B, "SET k{b} 3; WAIT 1 2000", "1");
+    let writer = stage.send_lines(leader, "SET k{b} 4; WAITAOF 1 2 2000");
+    stage.expect_reply(&writer, "[1, 2]");
+    stage.act(B, |world| world.threads(1).stall_apply(false));
+}
+
 pub(super) fn kill_at_each_step(stage: &mut ClusterStage) {
     let [leader_of_a, leader_of_b] = [A, B].map(|group| Address { group, node: LEADER });
     let cases = [

@@ -115,6 +115,7 @@ fn run_script(stage: &mut ClusterStage, scenario: Scenario) {
         Scenario::WaitStuck => waits::wait_beside_stuck_lock(stage),
         Scenario::IdleClaims => waits::claim_idle_entries(stage),
         Scenario::SyncedWrites => failures::await_syncs(stage),
+        Scenario::AppliedWrites => failures::await_readable_writes(stage),
         Scenario::Publication => failures::publish_past_dead_leader(stage),
         Scenario::PipelinedMessages => pipelines::publish_between_writes(stage),
         Scenario::MixedMessages => pipelines::mix_messages(stage),
