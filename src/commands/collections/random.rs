@@ -58,8 +58,14 @@ impl<'a> CollectionQuery<'a> for Random {
     }
 
     fn answer(&self, found: Queried<'_>) -> Ran {
-        let drawn = match (found.collection()?, self.count) {
-            (Some(_), Some(count @ ..0)) => count.unsigned_abs().min(REPEATED_MAX) as usize,
+        let has_elements =
+            |held: CollectionRef<'_>| held.count() > found.time.map_or(0, |it| held.expired(it.0));
+        let drawn = match (found.collection()?.filter(|held| has_elements(*held)), self.count) {
+            // A negative count promises exactly that many elements, so fewer would be wrong.
+            (Some(_), Some(count @ ..0)) if count.unsigned_abs() > REPEATED_MAX => {
+                return Ok(error(&format!("ERR count must not be below -{REPEATED_MAX}")));
+            }
+            (Some(_), Some(count @ ..0)) => count.unsigned_abs() as usize,
             (Some(held), Some(count)) => held.count().min(count as usize),
             _ => 0,
         };
@@ -83,8 +89,7 @@ impl Random {
         let (len, count) = (held.count(), self.count.unwrap_or(-1));
         let wanted = count.unsigned_abs();
         if count < 0 {
-            let draws = 0..wanted.min(REPEATED_MAX);
-            draws.filter_map(|_| held.get(rng.below(len as u64) as usize)).collect()
+            (0..wanted).filter_map(|_| held.get(rng.below(len as u64) as usize)).collect()
         } else if wanted as usize >= len {
             held.from(0).collect()
         } else {
@@ -102,7 +107,7 @@ impl Random {
         rng: &mut Rng,
     ) -> Option<Vec<Entry<'c>>> {
         let (len, expired, count) = (hash.count(), hash.expired(time.0), self.count.unwrap_or(1));
-        let wanted = count.unsigned_abs().min(REPEATED_MAX) as usize;
+        let wanted = count.unsigned_abs() as usize;
         // At most every second draw of a live field repeats one, so this takes no more draws than
         // about twice the number of fields.
         if wanted > (len - expired) / 2 || count > REPEATED_MAX as i64 {

@@ -258,6 +258,21 @@ fn random_entries_do_not_repeat_a_long_one_without_a_bound() {
 }
 
 #[test]
+fn more_random_elements_than_the_limit_are_an_error() {
+    let mut writer = Writer::new();
+    for (fill, draw) in [("SADD", "SRANDMEMBER"), ("HSET", "HRANDFIELD"), ("ZADD", "ZRANDMEMBER")] {
+        let mut run = |line: String| crate::testing::requests::run(&mut writer, &line);
+        let missing = run(format!("{draw} {fill} -1048577"));
+        assert!(matches!(missing, Outcome::Elements(none) if none.count == 0), "{draw}");
+        run(format!("{fill} {fill} 1 one"));
+        let refused = Outcome::Error(b"ERR count must not be below -1048576"[..].into());
+        assert_eq!(run(format!("{draw} {fill} -1048577")), refused);
+        let drawn = run(format!("{draw} {fill} -1048576"));
+        assert!(matches!(drawn, Outcome::Elements(all) if all.count == 1 << 20), "{draw}");
+    }
+}
+
+#[test]
 fn a_read_that_must_copy_around_many_expired_fields_needs_the_memory() {
     let names: Vec<_> = (0..600_u32).map(|number| number.to_le_bytes().repeat(200)).collect();
     let names: Vec<&[u8]> = names.iter().map(|name| &name[..]).collect();
