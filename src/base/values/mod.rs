@@ -113,8 +113,8 @@ pub use relocation::{Allocation, Placement, Relocation};
 pub use residency::QueueBurst;
 pub use score::{PackedScore, Score};
 pub use stream::{
-    Consumer, Fields, Group, Head, Pending, STREAM_NAME_LEN_MAX, Shapes, Step, StreamId, StreamMut,
-    StreamRef,
+    Consumer, Fields, Group, Head, Pending, PendingOrder, STREAM_NAME_LEN_MAX, Shapes, Step,
+    StreamId, StreamMut, StreamRef,
 };
 pub use touch::touch;
 pub use tree::{BLOCK_LEN_MAX, ColdMatches, Demotion, HUGE_LEN_MIN, PutBlock, ReadAhead};

@@ -3,7 +3,7 @@
 
 use super::hash;
 use super::page::{Entries, Entry, PageRef, Width};
-use super::tree::{Found, Order, Path, Tree};
+use super::tree::{Found, LowEntries, LowSearch, Order, Path, Tree};
 
 /// Entries in order.
 #[derive(Clone, Copy, Debug)]
@@ -70,6 +70,14 @@ impl<'a> Pages<'a> {
         match self {
             Pages::One { page, .. } => Found { page, before: 0, path: Path::default() },
             Pages::Tree(tree) => tree.around(mark, first),
+        }
+    }
+
+    /// The numbers of the entries with low values.
+    pub fn low_entries(self, search: LowSearch) -> LowEntries<'a> {
+        match self {
+            Pages::One { page, width, .. } => LowEntries::of_page(page, width, search),
+            Pages::Tree(tree) => LowEntries::of_tree(tree, search),
         }
     }
 

@@ -16,13 +16,15 @@
 //!
 //! `cold` has the children that are on disk. `demote` makes them, `load` reads several at once, and
 //! `totals` works with their summaries. `search` finds an element of a list among them.
-//! `mend` replaces one that is damaged. `relocate` moves nodes to new addresses.
+//! `mend` replaces one that is damaged. `relocate` moves nodes to new addresses. `minima` finds the
+//! entries with low values.
 
 mod build;
 mod cold;
 mod demote;
 mod load;
 mod mend;
+mod minima;
 mod paged;
 mod picks;
 mod relocate;
@@ -40,10 +42,12 @@ use super::paging::Tracked;
 use super::score::Score;
 use super::steps;
 use super::touch::{LINE, touch};
+use minima::Minimum;
 
 pub use build::{HashSorter, TreeBuilder};
 pub use demote::{Demotion, PutBlock};
 pub use load::ReadAhead;
+pub use minima::{LowEntries, LowSearch};
 pub use paged::{BLOCK_LEN_MAX, ENTRY_MARK_MIN};
 pub use search::ColdMatches;
 pub use single::{HUGE_LEN_MIN, Single};
@@ -120,6 +124,15 @@ struct Child {
     /// No entry of it has a lower mark, and no entry before it a higher one. Not kept for the first
     /// child.
     mark: u64,
+    /// Each change of its entries must reset this.
+    minimum: Minimum,
+}
+
+impl Child {
+    #[inline]
+    fn new(node: Tracked<Node>, count: usize, mark: u64) -> Child {
+        Child { node, count, mark, minimum: Minimum::default() }
+    }
 }
 
 /// The way from the root to a page.
@@ -250,6 +263,7 @@ impl Node {
             (Node::Branch(children), [step, steps @ ..]) => {
                 let step = usize::from(*step);
                 let child = &mut children[step];
+                child.minimum = Minimum::default();
                 let right = Node::splice(&mut child.node, steps, splice);
                 child.count += usize::from(splice.entry.is_some());
                 child.count -= splice.removed + right.as_ref().map_or(0, |right| right.count);
@@ -298,6 +312,7 @@ fn join_if_small(children: &mut Vec<Child>, at: usize) {
     if left + 1 < children.len() && (left < at || fits(&children[at + 1])) {
         let right = children.remove(left + 1);
         children[left].count += right.count;
+        children[left].minimum = Minimum::default();
         Tracked::make_mut(&mut children[left].node).append(&right);
         shrink_if_sparse(children);
     }
@@ -322,7 +337,7 @@ fn split_branch(children: &mut Vec<Child>, at: usize) -> Option<Child> {
     // The last child has doubled the vector, and a branch never needs more than this.
     children.shrink_to(CHILDREN_MAX + 2);
     let (count, mark) = (right.iter().map(|child| child.count).sum(), right[0].mark);
-    Some(Child { node: Tracked::new(Node::Branch(right)), count, mark })
+    Some(Child::new(Tracked::new(Node::Branch(right)), count, mark))
 }
 
 fn split_page(page: &mut Page, splice: &Splice<'_>) -> Option<Child> {
@@ -353,7 +368,8 @@ fn child_of(mut page: Page, width: Width, order: Order) -> Child {
     page.trim();
     let first = page.as_ref().entries(width).next();
     let mark = first.map_or(0, |entry| order.mark(entry));
-    Child { count: page.count(), node: Tracked::new(Node::Leaf(page)), mark }
+    let count = page.count();
+    Child::new(Tracked::new(Node::Leaf(page)), count, mark)
 }
 
 impl Tree {
@@ -551,7 +567,7 @@ impl Tree {
         let mut steps = &path.steps[..path.len];
         if steps.is_empty() && splice.meets_single(&self.root) {
             // Leaves come and go in a branch, so the only leaf needs one above it.
-            let only = Child { node: Tracked::clone(&self.root), count: self.count, mark: 0 };
+            let only = Child::new(Tracked::clone(&self.root), self.count, 0);
             (self.root, steps) = (Tracked::new(Node::Branch(vec![only])), &[0]);
         }
         self.count = self.count + usize::from(splice.entry.is_some()) - splice.removed;
@@ -566,7 +582,7 @@ impl Tree {
         }
         if let Some(right) = Node::splice(&mut self.root, steps, splice) {
             let left = Tracked::clone(&self.root);
-            let left = Child { node: left, count: self.count - right.count, mark: 0 };
+            let left = Child::new(left, self.count - right.count, 0);
             self.root = Tracked::new(Node::Branch(vec![left, right]));
         }
         while let Node::Branch(children) = &*self.root

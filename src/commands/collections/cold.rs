@@ -188,6 +188,8 @@ impl Edit<'_> {
             key: &[],
             now,
             time_of_fields: now,
+            // The level changes only the work that an edit counts.
+            level: Level::NEWEST,
             wants_outcome: false,
             memory,
             moved: None,

@@ -122,6 +122,8 @@ pub struct EditContext<'c> {
     pub now: UnixTime,
     /// Fields that expire before this time are gone. It differs from `now` only in a script.
     pub time_of_fields: UnixTime,
+    /// The feature level of the log.
+    pub level: Level,
     /// False if no client of this node waits for the outcome.
     pub wants_outcome: bool,
     /// The memory of this node, for a [`ReplyOverdraft`].

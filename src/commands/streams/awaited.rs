@@ -98,7 +98,8 @@ impl ReadsStream for CountClaimable<'_> {
         let (Outcome::Integer(0), Ok(Some(stream))) = (&new, stream_of(found.record)) else {
             return Ok(new);
         };
-        let Some((time, _)) = longest_idle(stream, self.group, &|_| true, 1).pop() else {
+        let mut pending = longest_idle(stream, self.group, found.now.0, 0);
+        let Some((time, _)) = pending.find(|(_, id)| stream.has(*id)) else {
             return Ok(new);
         };
         let left_ms = self.idle_min.saturating_sub(found.now.0.saturating_sub(time));

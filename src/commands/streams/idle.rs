@@ -1,11 +1,9 @@
 //! The option CLAIM of XREADGROUP: a consumer takes idle pending entries before new ones.
 //!
-//! Pending entries are ordered by id, so each call scans those of its group. An index by time would
-//! cost every delivery and every XACK a further row, also in groups that never claim.
+//! The search skips the entries that are not idle (`values/tree/minima.rs`). It must look at each
+//! idle one that has been deleted from the stream, as in Redis.
 
-use std::collections::BinaryHeap;
-
-use nodesync_base::values::{Pending, StreamId, StreamRef};
+use nodesync_base::values::{Pending, PendingOrder, StreamId, StreamRef};
 
 use super::edit::*;
 use super::groups::*;
@@ -17,7 +15,7 @@ use crate::prelude::*;
 /// The most entries that one call claims from a stream. Each may lie in a cold page of its own.
 const CLAIMED_MAX: usize = 4096;
 
-/// The scan of this many pending entries is as much work as the change of one.
+/// Below level 11 a claim counts a scan of its group: this many entries as the change of one.
 const SCANS_PER_VISIT: usize = (ELEMENT_WORK / (4 * SCAN_WORK)) as usize;
 
 /// Delivers idle entries, then new ones → `All` entries, each with its idle time and its number of
@@ -47,10 +45,20 @@ impl<'a> ChangesStream<'a> for XReadIdle<'a> {
         let XReadIdle { to, idle_min, count, needs_ack } = *self;
         let group = editor.group(to.group, IN_XREADGROUP)?;
         let (now, count) = (editor.now, saturated(count.min(DELIVERED_MAX)));
-        editor.visited += editor.held().pending_count(to.group, None) / SCANS_PER_VISIT;
-        let is_idle = |time: u64| now.saturating_sub(time) >= idle_min;
+        let (held, mut deleted) = (editor.held(), 0);
+        let idle = longest_idle(held, to.group, now, idle_min).filter(|(_, id)| {
+            let exists = held.has(*id);
+            deleted += usize::from(!exists);
+            exists
+        });
+        let idle: Vec<_> = idle.take(count.min(CLAIMED_MAX)).collect();
+        editor.visited += if editor.context.level.rules().counts_met_pending {
+            deleted
+        } else {
+            held.pending_count(to.group, None) / SCANS_PER_VISIT
+        };
         let mut entries = Vec::new();
-        for (time, id) in longest_idle(editor.held(), to.group, &is_idle, count.min(CLAIMED_MAX)) {
+        for (time, id) in idle {
             let deliveries = editor.held().pending(to.group, id).map_or(0, |it| it.count);
             entries.push(with_history(editor.entry(id), now.saturating_sub(time), deliveries));
             let count = deliveries.saturating_add(1).min(DELIVERY_COUNT_MAX);
@@ -75,7 +83,7 @@ impl<'a> ChangesStream<'a> for XReadIdle<'a> {
     }
 }
 
-/// The cost of the search for idle entries.
+/// The cost of the search for idle entries, if all of them have been deleted.
 pub(super) fn scan_cost(key: &[u8], estimate: &Estimate<'_, impl Sizes>) -> Cost {
     Cost::of_work(if_repeated(key, estimate.work_to_scan(key, u64::MAX), estimate))
 }
@@ -87,31 +95,16 @@ fn with_history(mut entry: Outcome, idle_ms: u64, deliveries: u64) -> Outcome {
     entry
 }
 
-/// The first `count` pending entries by the time of their delivery, among those whose time
-/// `is_wanted`. As in Redis, a deleted entry is left out, and stays pending.
-pub(super) fn longest_idle(
-    stream: StreamRef<'_>,
+/// The pending entries that have been idle for `idle_min`, with the times of their deliveries, the
+/// oldest first. A claim must leave out the deleted ones among them, which stay pending.
+pub(super) fn longest_idle<'a>(
+    stream: StreamRef<'a>,
     group: &[u8],
-    is_wanted: &dyn Fn(u64) -> bool,
-    count: usize,
-) -> Vec<(u64, StreamId)> {
+    now: u64,
+    idle_min: u64,
+) -> impl Iterator<Item = (u64, StreamId)> + use<'a> {
     // The pending entries before the first entry were trimmed.
-    let Some(first) = stream.ids(stream.entries()).next() else { return Vec::new() };
-    let select = |exists: &dyn Fn(StreamId) -> bool| {
-        let mut best = BinaryHeap::new();
-        for (id, Pending { time, .. }) in stream.pending_within(group, None, first..=StreamId::MAX)
-        {
-            let is_better = best.len() < count || best.peek() > Some(&(time, id));
-            if is_better && is_wanted(time) && exists(id) {
-                best.push((time, id));
-            }
-            if best.len() > count {
-                best.pop();
-            }
-        }
-        best.into_sorted_vec()
-    };
-    // A look-up may read the disk, so first try whether those of the result are enough.
-    let found = select(&|_| true);
-    if found.iter().all(|(_, id)| stream.has(*id)) { found } else { select(&|id| stream.has(id)) }
+    let ids = stream.ids(stream.entries()).next().map(|first| first..=StreamId::MAX);
+    let idle = ids.map(|ids| stream.idle_pending(group, ids, now, idle_min, PendingOrder::Time));
+    idle.into_iter().flatten().map(|(id, pending)| (pending.time, id))
 }

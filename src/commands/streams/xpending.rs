@@ -1,6 +1,6 @@
 //! XPENDING.
 
-use nodesync_base::values::{StreamId, StreamRef};
+use nodesync_base::values::{PendingOrder, StreamId, StreamRef};
 
 use super::args::{ArgReader, end_id, name, start_id};
 use super::outcomes::*;
@@ -62,10 +62,11 @@ impl ReadsStream for XPendingSummary<'_> {
             let none = vec![Outcome::Integer(0), Outcome::Nil, Outcome::Nil, Outcome::Nil];
             return Ok(Outcome::All(none));
         };
-        let owners = stream.consumers(group).filter_map(|(name, _)| {
-            let count = stream.pending_count(group, Some(name));
-            (count > 0)
-                .then(|| Outcome::Names(vec![name.into(), count.to_string().into_bytes().into()]))
+        // A group may have far more consumers than owners of pending entries.
+        let mut owners: Vec<_> = stream.owners(group).take(LISTED_MAX + 1).collect();
+        owners.sort_unstable();
+        let owners = owners.into_iter().map(|(name, count)| {
+            Outcome::Names(vec![name.into(), count.to_string().into_bytes().into()])
         });
         let count = Outcome::count(stream.pending_count(group, None));
         Ok(Outcome::All(vec![count, id_string(first), id_string(last), listed(found, owners)?]))
@@ -94,15 +95,26 @@ impl ReadsStream for XPending<'_> {
     }
 
     fn work(&self, key: &[u8], estimate: &Estimate<'_, impl Sizes>) -> u64 {
-        // IDLE may skip every pending entry.
+        // IDLE may skip every pending entry of a consumer.
         if self.idle_min > 0 { estimate.at_worst(estimate.work_to_scan(key, u64::MAX)) } else { 0 }
     }
 
     fn answer(&self, found: Queried<'_>) -> Answer {
         let XPending { group, owner, start, end, count, idle_min } = *self;
         let since = |time: u64| found.now.0.saturating_sub(time);
-        let all = with_group(found, group)?.pending_within(group, owner, start..=end);
-        let idle = all.filter(|(_, pending)| since(pending.time) >= idle_min);
+        let stream = with_group(found, group)?;
+        let idle: Box<dyn Iterator<Item = _>> = if owner.is_none() && idle_min > 0 {
+            Box::new(stream.idle_pending(
+                group,
+                start..=end,
+                found.now.0,
+                idle_min,
+                PendingOrder::Id,
+            ))
+        } else {
+            let all = stream.pending_within(group, owner, start..=end);
+            Box::new(all.filter(|(_, pending)| since(pending.time) >= idle_min))
+        };
         listed(
             found,
             idle.take(saturated(count)).map(|(id, pending)| {

@@ -154,8 +154,16 @@ impl BatchKeyspace<'_> {
         let memory = &**self.store.working_memory();
         let moved = self.moved.as_ref();
         let propagated = self.purpose.propagated();
-        let context =
-            EditContext { key, now, time_of_fields, wants_outcome, memory, moved, propagated };
+        let context = EditContext {
+            key,
+            now,
+            time_of_fields,
+            level: self.level,
+            wants_outcome,
+            memory,
+            moved,
+            propagated,
+        };
         let result = edit.apply(collection, context);
         // A pop may copy a long element on every replica. Memory stays free for one such copy
         // (`accounting/huge_values.rs`).

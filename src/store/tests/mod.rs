@@ -35,6 +35,7 @@ mod sketches;
 mod snapshot;
 mod staged;
 mod stalled;
+mod streams;
 mod stress;
 pub(super) mod stubs;
 mod threads;

@@ -1,10 +1,12 @@
 //! The consumer groups of a stream. Times are milliseconds since 1970.
 
+use std::iter;
 use std::ops::{Range, RangeInclusive};
 
 use super::rows::{CONSUMER, GROUP, OWNED, PENDING, Row, RowReader};
 use super::{StreamId, StreamMut, StreamRef};
 use crate::codec::borrowed_form;
+use crate::values::tree::LowSearch;
 
 /// The place of a group in its stream.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -38,6 +40,15 @@ pub struct Pending<'a> {
 }
 
 borrowed_form!(struct Pending<'a> { owner, time, count });
+
+/// The order of the results of [`StreamRef::idle_pending`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum PendingOrder {
+    /// The lowest id first.
+    Id,
+    /// The oldest delivery first, and among those of one time the lowest id.
+    Time,
+}
 
 impl Group {
     pub(super) fn read(value: &[u8]) -> Group {
@@ -140,6 +151,48 @@ impl<'a> StreamRef<'a> {
             let id = RowReader::of_key(row, prefix.len()).id();
             Some((id, if is_index { self.pending(group, id)? } else { Pending::read(row.second) }))
         })
+    }
+
+    /// The pending entries of a group with these ids that have been idle for `idle_min` at `now`.
+    /// The search skips the others by whole pages.
+    pub fn idle_pending(
+        self,
+        group: &[u8],
+        ids: RangeInclusive<StreamId>,
+        now: u64,
+        idle_min: u64,
+        order: PendingOrder,
+    ) -> impl Iterator<Item = (StreamId, Pending<'a>)> + use<'a> {
+        let prefix = pending_of(group, None);
+        // A delivery that seems to lie in the future has been idle for 0 ms.
+        let time_max = if idle_min == 0 { Some(u64::MAX) } else { now.checked_sub(idle_min) };
+        let search = time_max.map(|value_max| LowSearch {
+            numbers: self.between(&prefix, *ids.start(), *ids.end()),
+            value_of: |row| RowReader(row.second).number(),
+            value_max,
+            is_by_value: order == PendingOrder::Time,
+        });
+        let numbers = search.map(|search| self.0.entries.low_entries(search));
+        let rows = numbers.into_iter().flatten().filter_map(move |number| self.0.get(number));
+        rows.map(move |row| (RowReader::of_key(row, prefix.len()).id(), Pending::read(row.second)))
+    }
+
+    /// The consumers of a group that have pending entries, each with their number, in no order.
+    pub fn owners<'g>(
+        self,
+        group: &'g [u8],
+    ) -> impl Iterator<Item = (&'a [u8], usize)> + use<'a, 'g> {
+        let prefix = Row::key(OWNED).name(group);
+        let mut rest = self.beginning(&prefix);
+        let owners = iter::from_fn(move || {
+            let owner = RowReader::of_key(self.rows(rest.clone()).next()?, prefix.len()).name();
+            let owned = self.beginning(&pending_of(group, Some(owner)));
+            // RESTORE can bring a row whose key names no consumer.
+            let is_sound = owned.contains(&rest.start) && self.consumer(group, owner).is_some();
+            rest.start = if is_sound { owned.end } else { rest.start + 1 };
+            Some(is_sound.then_some((owner, owned.len())))
+        });
+        owners.flatten()
     }
 
     /// The lowest and the highest id of a group's pending entries.

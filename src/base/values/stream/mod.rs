@@ -36,7 +36,7 @@ mod step;
 mod tests;
 
 pub use entries::{Fields, Shapes};
-pub use groups::{Consumer, Group, Pending};
+pub use groups::{Consumer, Group, Pending, PendingOrder};
 pub use id::StreamId;
 pub use step::Step;
 

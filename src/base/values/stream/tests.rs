@@ -156,3 +156,37 @@ proptest! {
         prop_assert_eq!(&Collection::decode(Kind::Stream, &bytes(&stream)).unwrap(), &stream);
     }
 }
+
+/// Each search leaves minima behind, which the next changes must not leave stale.
+#[test]
+fn the_search_for_idle_entries_agrees_with_a_scan_while_the_stream_changes() {
+    let (mut collection, mut rng) = (Collection::new(Kind::Stream), crate::rng::Rng::new(7));
+    collection.stream_mut().take(&Step::Begin, 0);
+    // Long names make a tree of three levels out of few rows.
+    let (owner, mut versions) = ([b'c'; 150], Vec::new());
+    for round in 0..300 {
+        let (mut stream, first) = (collection.stream_mut(), rng.below(1_500));
+        let group: &[u8] = if rng.chance(1, 5) { b"other" } else { b"group" };
+        let is_removal = rng.chance(round / 100, 3);
+        for ms in first..first + rng.below(60) {
+            let pending = Pending { owner: Some(&owner), time: rng.below(1_000), count: 1 };
+            if is_removal {
+                stream.remove_pending(group, id(ms, 0));
+            } else {
+                stream.set_pending(group, id(ms, 0), pending);
+            }
+        }
+        // A snapshot shares nodes, and their minima, with later versions.
+        versions.extend((round % 50 == 0).then(|| collection.clone()));
+        let (ids, idle_min) = (id(rng.below(500), 0)..=id(rng.below(3_000), 0), rng.below(1_000));
+        for stream in [view(&collection), view(&versions[round as usize % versions.len()])] {
+            let all = stream.pending_within(b"group", None, ids.clone());
+            let mut idle: Vec<_> =
+                all.filter(|(_, it)| 900_u64.saturating_sub(it.time) >= idle_min).collect();
+            let search = |order| stream.idle_pending(b"group", ids.clone(), 900, idle_min, order);
+            assert_eq!(Vec::from_iter(search(PendingOrder::Id)), idle, "round {round}");
+            idle.sort_by_key(|(id, pending)| (pending.time, *id));
+            assert_eq!(Vec::from_iter(search(PendingOrder::Time)), idle, "round {round}");
+        }
+    }
+}

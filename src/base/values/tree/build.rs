@@ -44,7 +44,7 @@ impl TreeBuilder {
             self.end_page();
         }
         match single.cloned() {
-            Some(node) => self.done.push(Child { node, count: 1, mark: self.order.mark(entry) }),
+            Some(node) => self.done.push(Child::new(node, 1, self.order.mark(entry))),
             None => self.page.push(entry, self.width),
         }
     }
@@ -81,10 +81,9 @@ impl TreeBuilder {
         self.end_page();
         let mut level = self.done;
         while level.len() > 1 {
-            let branch = |children: &[Child]| Child {
-                count: children.iter().map(|child| child.count).sum(),
-                mark: children[0].mark,
-                node: Tracked::new(Node::Branch(children.to_vec())),
+            let branch = |children: &[Child]| {
+                let count = children.iter().map(|child| child.count).sum();
+                Child::new(Tracked::new(Node::Branch(children.to_vec())), count, children[0].mark)
             };
             level = level.chunks(CHILDREN_MAX / 8 * 7).map(branch).collect();
         }

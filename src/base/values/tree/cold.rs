@@ -174,7 +174,8 @@ impl Layout {
                 len = end;
             }
             let (leaf, count) = self.leaf(packed[..len].to_vec())?;
-            children.push(Child { mark: leaf.first_mark(self), node: Tracked::new(leaf), count });
+            let mark = leaf.first_mark(self);
+            children.push(Child::new(Tracked::new(leaf), count, mark));
             (packed, total) = (&packed[len..], total + count);
         }
         Ok((Node::Branch(children), total))

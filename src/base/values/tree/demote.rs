@@ -79,7 +79,7 @@ impl Pass<'_> {
         for (at, &Child { ref node, count, .. }) in children.iter().enumerate() {
             if let Some(node) = self.replace(node, start..start + count) {
                 let mark = node.first_mark(self.layout);
-                copy.get_or_insert_with(|| children.clone())[at] = Child { node, count, mark };
+                copy.get_or_insert_with(|| children.clone())[at] = Child::new(node, count, mark);
             }
             start += count;
         }

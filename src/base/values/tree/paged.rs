@@ -219,7 +219,8 @@ impl Loader<'_> {
         if *self.leaf_depth.get_or_insert(depth) != depth {
             return Err(BAD_PARTS);
         }
-        Ok(Child { mark: node.first_mark(self.layout), node, count })
+        let mark = node.first_mark(self.layout);
+        Ok(Child::new(node, count, mark))
     }
 
     fn branch(
@@ -244,6 +245,6 @@ impl Loader<'_> {
         let (count, mark) = (children.iter().map(|child| child.count).sum(), children[0].mark);
         // Its block lacks the new summaries. It is written again, so the next start reads no leaf.
         let block = if self.demoted == demoted_before { block } else { BlockId::default() };
-        Ok(Child { node: Tracked::loaded(block, Node::Branch(children)), count, mark })
+        Ok(Child::new(Tracked::loaded(block, Node::Branch(children)), count, mark))
     }
 }

@@ -93,7 +93,8 @@ impl Relocatable for Tree {
 
 impl Relocatable for Child {
     fn relocated(&self, walk: &mut PathCopy<'_, '_>) -> Option<Child> {
-        Some(Child { node: relocated_node(&self.node, walk)?, ..*self })
+        let node = relocated_node(&self.node, walk)?;
+        Some(Child { node, minimum: self.minimum.clone(), ..*self })
     }
 }
 

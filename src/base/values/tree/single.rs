@@ -6,6 +6,7 @@
 //! - A large sorted set has each entry in two trees. Two copies of a short entry take less memory
 //!   than the pointers to one copy would, but both trees point to the one leaf of a long entry.
 
+use super::minima::Minimum;
 use super::{Child, Found, Node, Order, Splice, Tree, child_of, join_if_small, shrink_if_sparse};
 use crate::values::page::{Entry, Page, Width, put_field};
 use crate::values::paging::Tracked;
@@ -143,9 +144,7 @@ impl Splice<'_> {
 pub(super) fn splice(leaves: &mut Vec<Child>, at: usize, splice: &Splice<'_>) {
     let Splice { width, order, removed, .. } = *splice;
     let new = splice.entry.map(|entry| match splice.single {
-        Some(Single(node)) => {
-            Child { node: Tracked::clone(node), count: 1, mark: order.mark(entry) }
-        }
+        Some(Single(node)) => Child::new(Tracked::clone(node), 1, order.mark(entry)),
         None => {
             let mut page = Page::default();
             page.push(entry, width);
@@ -177,6 +176,7 @@ pub(super) fn splice(leaves: &mut Vec<Child>, at: usize, splice: &Splice<'_>) {
             // Cut the page at the new entry. A part without entries is removed below.
             page.splice(place.clone(), removed, None, width);
             old.count = page.as_ref().number_at(place.start, width);
+            old.minimum = Minimum::default();
             let right = child_of(page.split_off(old.count, place.start), width, order);
             leaves.splice(at + 1..at + 1, new.into_iter().chain([right]));
             3

@@ -35,7 +35,7 @@ fn slice(node: &Tracked<Node>, count: usize, range: Range<usize>, layout: Layout
                 let part = within(range.start)..within(range.end);
                 if !part.is_empty() {
                     let (count, node) = (part.len(), slice(&child.node, child.count, part, layout));
-                    parts.push(Child { node, count, mark: 0 });
+                    parts.push(Child::new(node, count, 0));
                 }
                 before += child.count;
             }
