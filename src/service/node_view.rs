@@ -17,7 +17,7 @@ use nodesync_base::clock::Now;
 use nodesync_base::types::{
     Index, Key, Level, MemberChange, NodeId, Outcome, Rejected, UnixTime, Version,
 };
-use nodesync_commands::Command;
+use nodesync_commands::{Command, GroupConsumer};
 use nodesync_protocol::{
     BlockingPop, CommandStats, Job, JobEnd, MigrateRequest, NodeRequest, Profile, Push, Reply,
     RunKeys, SubscriptionChange, UnblockMode,
@@ -224,6 +224,9 @@ pub trait BlockingPops {
 
     /// Takes the client out of its queues: see [`WaitingPops::leave`](super::WaitingPops::leave).
     fn leave_queues(&self, id: BlockedId);
+
+    /// Notes that a consumer of the stream at `key` has polled without an entry of the log.
+    fn note_empty_poll(&self, key: &[u8], consumer: GroupConsumer<'_>);
 }
 
 /// Waits for a [`Signal`], and their end by CLIENT UNBLOCK.

@@ -91,6 +91,8 @@ pub enum Scenario {
     WaitStuck,
     /// A blocked consumer claims an entry once it is idle, also after a failover or a move.
     IdleClaims,
+    /// Empty polls write few entries, keep their consumers alive, and miss no acknowledged job.
+    EmptyPolls,
     /// An eventual write that WAITAOF has reported as synced survives the death of its node.
     SyncedWrites,
     /// WAIT at the leader counts a follower once its readers see the write, and no later.

@@ -22,8 +22,8 @@ use nodesync::clock::Now;
 use nodesync::codec::Reader;
 use nodesync::commands::{
     Append, ChangeUser, Command, DbSize, Del, Exec, Exists, Expire, Get, GetDel, GetRange,
-    InDatabase, Keys, Lcs, LcsForm, MGet, MSet, MSetEx, RandomKey, Scan, Set, StrLen, Ttl, Watch,
-    When,
+    GroupConsumer, InDatabase, Keys, Lcs, LcsForm, MGet, MSet, MSetEx, RandomKey, Scan, Set,
+    StrLen, Ttl, Watch, When,
 };
 use nodesync::protocol::{
     AccessControl, AwaitedFounders, BlockingPop, CommandStats, Job, JobEnd, JobStep, Limits,
@@ -250,6 +250,8 @@ impl BlockingPops for FakeNode<'_> {
     }
 
     fn leave_queues(&self, _: BlockedId) {}
+
+    fn note_empty_poll(&self, _: &[u8], _: GroupConsumer<'_>) {}
 }
 
 impl WakeUps for FakeNode<'_> {

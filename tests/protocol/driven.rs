@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use nodesync::allocations;
 use nodesync::clock::Now;
-use nodesync::commands::{Command, Event};
+use nodesync::commands::{Command, Event, GroupConsumer};
 use nodesync::protocol::{
     AccessControl, AwaitedFounders, BlockingPop, CommandStats, Job, JobEnd, Limits, MigrateRequest,
     NodeHealth, NodeRequest, Parameters, Password, Profile, Protocol, Push, Reply, RunKeys,
@@ -404,6 +404,8 @@ impl BlockingPops for FakeNode {
     }
 
     fn leave_queues(&self, _: BlockedId) {}
+
+    fn note_empty_poll(&self, _: &[u8], _: GroupConsumer<'_>) {}
 }
 
 impl WakeUps for FakeNode {

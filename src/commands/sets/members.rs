@@ -102,6 +102,16 @@ pub struct SPop {
 encoding!(SPop = 11 { count, seed });
 bindings!(SPop { seed: Seed });
 
+impl SPop {
+    /// Its outcome without a member.
+    pub(crate) fn nothing(&self) -> Outcome {
+        match self.count {
+            None => Outcome::Nil,
+            Some(_) => Outcome::Elements(Elements::none(ReplyFormat::Set)),
+        }
+    }
+}
+
 impl<'a> CollectionEdit<'a> for SPop {
     fn properties(&self) -> EditProperties {
         let is_bulk = is_bulk_pop(self.count);
@@ -116,10 +126,7 @@ impl<'a> CollectionEdit<'a> for SPop {
         let len = set.as_ref().count();
         let wanted = count_to_pop(self.count, len);
         if wanted == 0 {
-            return Ok(Edited::nothing(match self.count {
-                None => Outcome::Nil,
-                Some(_) => Outcome::Elements(Elements::none(ReplyFormat::Set)),
-            }));
+            return Ok(Edited::nothing(self.nothing()));
         }
         let rng = &mut Rng::new(self.seed);
         if self.count.is_none() {

@@ -46,6 +46,17 @@ pub struct ZPop {
 encoding!(ZPop = 13 { end, count });
 bindings!(ZPop {});
 
+impl ZPop {
+    fn shown(&self) -> ReplyFormat {
+        if self.count.is_some() { ReplyFormat::Pairs } else { ReplyFormat::Flat }
+    }
+
+    /// Its outcome without a member.
+    pub(crate) fn nothing(&self) -> Outcome {
+        Outcome::Elements(Elements::none(self.shown()))
+    }
+}
+
 impl<'a> CollectionEdit<'a> for ZPop {
     fn properties(&self) -> EditProperties {
         let is_bulk = is_bulk_pop(self.count);
@@ -59,9 +70,9 @@ impl<'a> CollectionEdit<'a> for ZPop {
     fn apply(&self, set: &mut Collection, _: EditContext<'_>) -> Result<Edited, Failure> {
         let len = set.as_ref().count();
         let wanted = count_to_pop(self.count, len);
-        let shown = if self.count.is_some() { ReplyFormat::Pairs } else { ReplyFormat::Flat };
+        let shown = self.shown();
         if wanted == 0 {
-            return Ok(Edited::nothing(Outcome::Elements(Elements::none(shown))));
+            return Ok(Edited::nothing(self.nothing()));
         }
         let (start, event) = match self.end {
             End::Left => (0, "zpopmin"),

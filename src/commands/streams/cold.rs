@@ -63,7 +63,7 @@ impl StreamEdit<'_> {
             _ => false,
         };
         match &*self.change {
-            StreamChange::XAck(_) => true,
+            StreamChange::XAck(_) | StreamChange::TouchConsumers(_) => true,
             // Whole pages go by their summaries, so only that of the first kept entry is cut.
             StreamChange::XTrim(it) if it.trim.references == DeleteStrategy::KeepRef => {
                 let all = stream.entries();

@@ -12,6 +12,7 @@
 //! | `idle` | the option CLAIM of XREADGROUP |
 //! | `cold` | the pages that a change needs of a partly cold stream |
 //! | `awaited` | the queries that a blocked client needs |
+//! | `polls` | the probe of a consumer that may get nothing, and the note that it was seen |
 
 mod args;
 mod awaited;
@@ -20,6 +21,7 @@ mod edit;
 mod groups;
 mod idle;
 mod outcomes;
+mod polls;
 mod query;
 mod xack;
 mod xadd;
@@ -43,6 +45,7 @@ pub use awaited::{CountAfter, CountClaimable, CountUndelivered};
 pub use edit::{StreamEdit, StreamStep};
 pub use groups::{DeleteStrategy, GroupConsumer};
 pub use idle::XReadIdle;
+pub use polls::{PolledEntries, ProbeConsumer, TouchConsumers};
 pub use query::StreamQuery;
 pub use xack::XAck;
 pub use xadd::{Idmp, NewId, XAdd};
@@ -94,6 +97,7 @@ operations! {
     XSetId(XSetId),
     XTrim(XTrim),
     StreamStep(StreamStep<'a>),
+    TouchConsumers(TouchConsumers<'a>),
 }
 
 operations! {
@@ -109,4 +113,5 @@ operations! {
     CountAfter(CountAfter),
     CountClaimable(CountClaimable<'a>),
     CountUndelivered(CountUndelivered<'a>),
+    ProbeConsumer(ProbeConsumer<'a>),
 }

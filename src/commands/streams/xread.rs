@@ -13,9 +13,11 @@ use super::edit::StreamEdit;
 use super::groups::GroupConsumer;
 use super::idle::{XReadIdle, scan_cost};
 use super::outcomes::{Answer, no_key_or_group, ran, shared, stream_of};
+use super::polls::{PolledEntries, ProbeConsumer};
 use super::query::StreamQuery;
 use super::xpending::XPending;
 use super::xreadgroup::{IN_XREADGROUP, XReadGroup};
+use crate::Poll;
 use crate::prelude::*;
 
 #[rustfmt::skip]
@@ -282,7 +284,26 @@ impl<'a> Operation<'a> for XRead<'a> {
     }
 }
 
-impl XRead<'_> {
+impl<'a> XRead<'a> {
+    /// Its part of [`Command::as_poll`]. XREAD is a read anyway.
+    pub(crate) fn as_poll(&self) -> Option<Poll<'a>> {
+        let of = *self.reader.as_deref()?;
+        let (mut probes, mut found) = (Vec::new(), Vec::new());
+        for StreamSource { key, from } in self.sources.iter().copied() {
+            let wanted = match from {
+                ReadFrom::New | ReadFrom::Last => PolledEntries::New,
+                ReadFrom::Idle(idle_min) => PolledEntries::NewOrIdle(idle_min),
+                // The reply names a stream whose history is read, even without entries.
+                ReadFrom::After(id) => {
+                    found.push(keyed(key, Outcome::All(Vec::new())));
+                    PolledEntries::OwnAfter(id)
+                }
+            };
+            probes.push(StreamQuery::at(key, ProbeConsumer { of, wanted }));
+        }
+        Some(Poll { probes, outcome: self.outcome(found, []), consumer: Some(of) })
+    }
+
     /// XREAD. `held` has the records of its keys.
     fn entries_of(&self, held: &[Option<Record>]) -> Answer {
         let (mut found, mut lasts) = (Vec::new(), Vec::new());

@@ -24,12 +24,13 @@
 //!    returns its element.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::task::Waker;
 
 use crossbeam_channel::{Receiver, bounded};
 use nodesync_base::clock::{Clock, Now};
 use nodesync_base::types::{Key, NodeId, UnixTime};
+use nodesync_commands::GroupConsumer;
 use nodesync_protocol::BlockingPop;
 use nodesync_service::{
     Answer, BlockedId, ElementCounts, Inbox, PopState, PopWakeups, PopWork, Ticket, WaitingPops,
@@ -48,6 +49,8 @@ pub struct BlockedClients {
     /// True if the store refused writes after the latest entry, because of REPLICAOF: the cluster
     /// followed another server, or was fenced so that another server could take over.
     is_replica: AtomicBool,
+    /// The time at which the pop thread looks for work by itself. The table's lock guards it.
+    wakes_at: AtomicU64,
     /// The pop thread sleeps on this channel, which holds at most one wake-up.
     news: Receiver<()>,
     /// Sends a wake-up to `news`.
@@ -84,15 +87,17 @@ impl BlockedClients {
         let (sender, news) = bounded(1);
         // If the channel is full, a wake-up is pending already.
         let waker = waker(move || _ = sender.try_send(()));
-        BlockedClients { table, are_there, is_replica: AtomicBool::new(false), news, waker, clock }
+        let (is_replica, wakes_at) = (AtomicBool::new(false), AtomicU64::new(u64::MAX));
+        BlockedClients { table, are_there, is_replica, wakes_at, news, waker, clock }
     }
 
-    /// Runs `act` on the locked table, and wakes the pop thread if the table has work afterwards.
+    /// Runs `act` on the locked table, and wakes the pop thread if that has brought earlier work.
     fn with<T>(&self, act: impl FnOnce(&mut WaitingPops<Arc<ConnectedClient>>) -> T) -> T {
         let mut table = self.table.lock();
         let result = act(&mut table);
         self.are_there.store(!table.is_unused(), Ordering::Relaxed);
-        let has_work = table.next_at().is_some();
+        let is_earlier = |at: Now| at.0 < self.wakes_at.fetch_min(at.0, Ordering::Relaxed);
+        let has_work = table.next_at().is_some_and(is_earlier);
         drop(table);
         if has_work {
             self.wake_thread();
@@ -119,6 +124,7 @@ impl BlockedClients {
         let mut table = self.table.lock();
         let work = table.next_work(now, store, clock, &self.waker);
         let (next_at, settled) = (table.next_at(), table.take_settled());
+        self.wakes_at.store(next_at.map_or(u64::MAX, |at| at.0), Ordering::Relaxed);
         drop(table);
         ConnectedClient::wake_all(settled.into_iter());
         (work, next_at)
@@ -177,6 +183,8 @@ impl BlockedClients {
     /// Reports that a reader thread has finished loading a key from disk.
     pub fn loaded(&self, key: Option<&Key>) {
         self.with(|table| table.changed(key));
+        // The batch may have waited for this value.
+        self.wake_thread();
     }
 
     /// Reports that any key may have changed.
@@ -211,6 +219,11 @@ impl BlockedClients {
         self.with(|table| {
             table.join(self.clock.now(), Arc::clone(client), Arc::clone(pop), must_ask)
         })
+    }
+
+    /// Notes that a consumer of the stream at `key` has polled without an entry of the log.
+    pub fn note_empty_poll(&self, key: &[u8], consumer: GroupConsumer<'_>) {
+        self.with(|table| table.note_empty_poll(self.clock.now(), key, consumer));
     }
 
     /// The state of a client's pop. If `is_over`, the client wants to wait no longer.

@@ -15,7 +15,7 @@ use nodesync_base::clock::Now;
 use nodesync_base::types::{
     Index, Key, Level, MemberChange, NodeId, Outcome, Rejected, UnixTime, Version,
 };
-use nodesync_commands::Command;
+use nodesync_commands::{Command, GroupConsumer};
 use nodesync_protocol::{
     BlockingPop, CommandStats, Job, JobEnd, MigrateRequest, NodeRequest, Profile, Push, Reply,
     RunKeys, SubscriptionChange, UnblockMode,
@@ -234,6 +234,10 @@ impl BlockingPops for ClientView<'_> {
 
     fn leave_queues(&self, id: BlockedId) {
         self.shared.core.pops.leave(id);
+    }
+
+    fn note_empty_poll(&self, key: &[u8], consumer: GroupConsumer<'_>) {
+        self.shared.core.pops.note_empty_poll(key, consumer);
     }
 }
 

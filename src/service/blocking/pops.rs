@@ -15,7 +15,8 @@
 //! own, so a lock or a dead group holds up no other pop. A forwarded pop reserves its keys against
 //! later clients (`reservations`).
 //!
-//! XREAD takes nothing away, so the node reads for its clients without the log.
+//! XREAD takes nothing away, so the node reads for its clients without the log. The empty polls of
+//! consumers stay out of the log too, and a later batch notes their times (`empty_polls`).
 //!
 //! A client may disconnect while its pop is under way. Then the node's next request puts the
 //! elements back where they came from (`returns`). If the node dies before that, they are lost,
@@ -27,6 +28,7 @@
 
 mod answers;
 pub mod cold_counts;
+mod empty_polls;
 mod proposing;
 mod remote_keys;
 mod reservations;
@@ -41,10 +43,12 @@ use nodesync_base::clock::Now;
 use nodesync_base::types::{
     Awaited, CompactMap, Key, NodeId, Outcome, QueuePlace, Unserved, tree_bytes,
 };
+use nodesync_commands::GroupConsumer;
 use nodesync_protocol::BlockingPop;
 use nodesync_store::{PopAttempt, ReaderJob};
 
 use self::cold_counts::ColdCount;
+use self::empty_polls::EmptyPolls;
 use self::remote_keys::RemoteKeys;
 pub use self::remote_keys::{ElementCounts, Wants};
 use self::reservations::Reservations;
@@ -107,6 +111,10 @@ pub struct WaitingPops<L> {
     queues: WaitQueues<Position>,
     /// The keys that may have elements for their queues.
     ready_keys: BTreeSet<Key>,
+    /// The streams that new clients wait for, with the entries that they await. An idle consumer
+    /// blocks again and again, which must not cost a walk through its whole queue.
+    joined_streams: BTreeSet<(Key, Awaited)>,
+    empty_polls: EmptyPolls,
     under_way: BTreeMap<Ticket, PendingRequest>,
     last_ticket: Ticket,
     remote_keys: RemoteKeys,
@@ -181,6 +189,8 @@ impl<L> BlockedClient<L> {
 #[derive(Debug)]
 enum PendingRequest {
     Returns(Vec<Bytes>),
+    /// The times of empty polls. No client waits for them.
+    Touches,
     Pops(BTreeMap<BlockedId, Arc<BlockingPop>>),
 }
 
@@ -213,6 +223,8 @@ impl<L> Default for WaitingPops<L> {
             clients: BTreeMap::new(),
             queues: WaitQueues::default(),
             ready_keys: BTreeSet::new(),
+            joined_streams: BTreeSet::new(),
+            empty_polls: EmptyPolls::default(),
             under_way: BTreeMap::new(),
             last_ticket: BATCH,
             remote_keys: RemoteKeys::default(),
@@ -249,7 +261,11 @@ impl<L> WaitingPops<L> {
         self.next_id += 1;
         for (key, awaited) in pop.wants() {
             self.queues.add(key, position(id, awaited), awaited);
-            self.ready_keys.insert(key.clone());
+            if matches!(awaited, Awaited::Elements(_)) {
+                self.ready_keys.insert(key.clone());
+            } else {
+                self.joined_streams.insert((key.clone(), awaited.clone()));
+            }
         }
         let client = BlockedClient {
             handle,
@@ -268,6 +284,11 @@ impl<L> WaitingPops<L> {
         self.first_pops.extend(needs_first_pop.then_some((now + FIRST_POP_AFTER, id)));
         self.follow_turns();
         id
+    }
+
+    /// Notes that a consumer of the stream at `key` has polled without an entry of the log.
+    pub fn note_empty_poll(&mut self, now: Now, key: &[u8], consumer: GroupConsumer<'_>) {
+        self.empty_polls.add(now, key, consumer);
     }
 
     /// Begins or continues to track the turns of the nodes, because a client is blocked.

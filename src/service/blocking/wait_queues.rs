@@ -159,10 +159,17 @@ impl<P: Copy + Ord> WaitQueues<P> {
             self.yields.remove(key);
         }
         if let Some(at) = idle_at {
-            self.idle_at.insert(key.clone(), at);
-            self.first_idle_at = Some(at.min(self.first_idle_at.unwrap_or(at)));
+            // All clients were asked, so this time replaces an earlier one.
+            self.idle_at.remove(key);
+            self.expect_idle(key, at);
         }
         has_yielded
+    }
+
+    /// Notes that a pending entry of a stream will be idle long enough for a blocked consumer.
+    pub fn expect_idle(&mut self, key: &Key, at: Now) {
+        self.idle_at.entry(key.clone()).and_modify(|first| *first = at.min(*first)).or_insert(at);
+        self.first_idle_at = Some(at.min(self.first_idle_at.unwrap_or(at)));
     }
 
     /// The earliest time at which [`WaitQueues::take_idle`] may return a key.

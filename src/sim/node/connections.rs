@@ -9,7 +9,7 @@ use nodesync_base::types::{
     Index, Key, Level, NodeId, Outcome, Rejected, UnixTime, Version, Write,
 };
 use nodesync_base::values::cold;
-use nodesync_commands::{Command, Get, IncrBy};
+use nodesync_commands::{Command, Get, GroupConsumer, IncrBy};
 use nodesync_protocol::{
     AccessControl, BlockingPop, Job, JobEnd, Limits, NodeRequest, Profile, Push, Reply, ServerInfo,
     SubscriptionChange,
@@ -52,6 +52,8 @@ pub struct RecordingView<'a> {
     incremented: Cell<Option<Key>>,
     /// The index that a WAIT wants the other members to apply.
     pub awaited_index: Cell<Option<Index>>,
+    /// True after an empty poll, whose time the thread for pops must log.
+    has_polled: Cell<bool>,
     /// What the client publishes and listens to.
     pub talk: RefCell<Vec<Talk>>,
     /// The jobs for readers. Without a list they run at once.
@@ -77,6 +79,7 @@ impl<'a> RecordingView<'a> {
             local_reads: Default::default(),
             incremented: Default::default(),
             awaited_index: Default::default(),
+            has_polled: Default::default(),
             talk: Default::default(),
             reads: None,
             woken: LazyCell::default(),
@@ -263,6 +266,11 @@ impl BlockingPops for RecordingView<'_> {
     fn leave_queues(&self, id: BlockedId) {
         self.process.pops.borrow_mut().leave(id);
     }
+
+    fn note_empty_poll(&self, key: &[u8], consumer: GroupConsumer<'_>) {
+        self.process.pops.borrow_mut().note_empty_poll(self.now, key, consumer);
+        self.has_polled.set(true);
+    }
 }
 
 /// Runs the work of a client loop, which must not read the disk.
@@ -366,7 +374,12 @@ impl Node<'_> {
             let next = on_loop(|| connection.next_overlapping(&view, &coalescer, client));
             let requester = connection.requester(client);
             let in_flight = connection.in_flight();
-            let RecordingView { incremented, local_reads, reads, awaited_index, .. } = view;
+            let RecordingView {
+                incremented, local_reads, reads, awaited_index, has_polled, ..
+            } = view;
+            if has_polled.get() {
+                self.threads().wake_pops();
+            }
             if let Some(index) = awaited_index.get() {
                 self.turn(|process, now| process.shell.step(now, Input::AwaitApplied(index)));
             }

@@ -297,3 +297,46 @@ fn streams_travel_by_export_import_and_dump() {
 fn without_times(described: &str) -> Vec<&str> {
     described.split(' ').filter(|word| !word.starts_with(':') || word.len() < 13).collect()
 }
+
+/// Each poll, with a consumer that has one pending entry and another consumer that has none.
+const EMPTY_POLLS: [&str; 14] = [
+    "XREADGROUP GROUP g idle BLOCK 1 STREAMS KEY >",
+    "XREADGROUP GROUP g idle BLOCK 1 CLAIM 3600000 STREAMS KEY >",
+    "XREADGROUP GROUP g idle BLOCK 1 STREAMS KEY 0",
+    "XREADGROUP GROUP g idle STREAMS KEY >",
+    "XREADGROUP GROUP g idle STREAMS KEY 0",
+    "XAUTOCLAIM KEY g idle 3600000 0",
+    "BLPOP NONE 0.001",
+    "BLMOVE NONE NONE LEFT LEFT 0.001",
+    "LPOP NONE",
+    "RPOP NONE 2",
+    "RPOPLPUSH NONE NONE",
+    "LMPOP 2 NONE NONE LEFT",
+    "SPOP NONE 2",
+    "ZPOPMIN NONE",
+];
+
+#[test]
+fn an_empty_poll_has_the_reply_of_its_entry_without_one() {
+    let _shared = shared();
+    for io in ["poll", "threads"] {
+        let groups = Groups::halved([1, 1], &["--io", io]);
+        let (key, none) = (groups.key_of(1, "jobs"), groups.key_of(1, "none"));
+        let owner = &mut groups.node(1).resp();
+        expect(owner, &format!("XGROUP CREATE {key} g $ MKSTREAM"), "+OK");
+        expect(owner, &format!("XADD {key} 1-0 job 1"), "1-0");
+        call(owner, &format!("XREADGROUP GROUP g busy STREAMS {key} >"));
+        let entries = |owner: &mut Resp| owner.info("master_repl_offset").parse::<u64>().unwrap();
+        for (group, poll) in [1, 2].into_iter().flat_map(|at| EMPTY_POLLS.map(|poll| (at, poll))) {
+            let poll = poll.replace("KEY", &key).replace("NONE", &none);
+            let worker = &mut groups.node(group).resp();
+            let first = call(worker, &poll);
+            // A busy machine takes longer, and each second may bring an entry with the times.
+            eventually(&poll, SOON, || {
+                let before = entries(owner);
+                (0..10).for_each(|_| assert_eq!(call(worker, &poll), first, "{poll}"));
+                (entries(owner) - before < 5).then_some(())
+            });
+        }
+    }
+}

@@ -40,7 +40,7 @@ impl<L> WaitingPops<L> {
                 served.doubtful = self.returned(now, returns, answer);
                 return served;
             }
-            None => return served,
+            Some(PendingRequest::Touches) | None => return served,
         };
         if ticket != BATCH {
             pops.values().for_each(|pop| self.reservations.release(&pop.keys));

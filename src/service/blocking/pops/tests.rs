@@ -338,3 +338,29 @@ fn a_waiting_client_has_its_turn_before_other_groups_without_a_missed_pop() {
     let ahead = [other, own, other, other].map(|caller| ahead_after_pop_of(&mut node, caller));
     assert_eq!(ahead, [1, 0, 1, 1]);
 }
+
+#[cfg(debug_assertions)] // Only such a build counts steps.
+#[test]
+fn a_consumer_that_blocks_does_not_look_at_the_other_groups_of_its_stream() {
+    use nodesync_base::values::steps;
+    use nodesync_store::testing::requests;
+
+    let steps_beside = |groups: usize| {
+        let (mut node, mut last) = (Node::default(), 0);
+        for group in 0..=groups {
+            node.apply(requests::encoded(&format!("XGROUP CREATE s {group} $ MKSTREAM")).into());
+        }
+        for group in 0..=groups {
+            let poll = requests::encoded(&format!("XREADGROUP GROUP {group} c STREAMS s >"));
+            let poll = Command::decode_all(&poll).next().unwrap().unwrap();
+            node.pops.join(node.now, "consumer", Arc::new(BlockingPop::new(&poll)), false);
+            let (store, before) = (node.writer.store(), steps::counted());
+            let work = node.pops.next_work(node.now, &store, UnixTime(1_000), Waker::noop());
+            assert!(work.requests.is_empty());
+            last = steps::counted() - before;
+        }
+        last
+    };
+    let (few, many) = (steps_beside(100), steps_beside(400));
+    assert!(many < 2 * few + 500, "{few} and {many} steps");
+}

@@ -10,6 +10,7 @@
 //! |---|---|
 //! | `admission` | the end of CLIENT PAUSE, of the node's start, or of a lack of memory |
 //! | `writing` | the commit of a write, or the stamps of eventual writes |
+//! | `polling` | the reads that show that a pop or a delivery would find nothing |
 //! | `reading`, `read_pass` | a ReadIndex, and then executes the reads |
 //! | `read_tasks`, `cold_window` | reader threads, which load cold values and run slow reads |
 //! | `scripting` | a job of scripts |
@@ -23,6 +24,7 @@ pub mod cold_window;
 mod events;
 mod exchange;
 mod node_requests;
+mod polling;
 pub mod popping;
 mod psync;
 mod rdb;
@@ -45,6 +47,7 @@ use nodesync_protocol::{NodeRequest, Reply, UnblockMode};
 use self::cold_window::ColdWindow;
 use self::events::AwaitedEvent;
 use self::exchange::Exchange;
+use self::polling::PollWait;
 use self::popping::PopWait;
 use self::psync::PsyncWait;
 use self::rdb::RdbTransfer;
@@ -84,6 +87,7 @@ pub(crate) enum Wait {
     HeldWrite(Bytes),
     Read(ReadWait),
     Write(WriteWait),
+    Poll(Box<PollWait>),
     /// A run of eventual writes is stamped chunk by chunk.
     Stamp(StampChunks),
     Job(JobWait),
@@ -129,6 +133,7 @@ impl Wait {
             }
             Wait::Read(read) => read.poll(conn, view),
             Wait::Write(write) => write.poll(conn, view),
+            Wait::Poll(poll) => poll.poll(conn, view),
             Wait::Stamp(chunks) => {
                 Some(Next::Ask(Request::Stamp(chunks.send().expect("the last chunk ends the run"))))
             }
@@ -161,6 +166,7 @@ impl Wait {
         match self {
             Wait::Read(read) => read.take(conn, view, answer),
             Wait::Write(write) => write.take(conn, view, answer),
+            Wait::Poll(poll) => poll.take(conn, view, answer),
             Wait::Stamp(chunks) => writing::take_stamps(conn, view, chunks, &answer),
             Wait::Job(job) => job.take(conn, view, answer),
             Wait::Level => admission::take_level(conn, view, &answer),
@@ -206,6 +212,12 @@ impl Wait {
         if let Some(hold) = admission::hold_of_run(conn, view, &batch) {
             *self = Wait::HeldWrite(batch);
             return hold.apply_to_run(conn, view);
+        }
+        if conn.has_polled_in_vain
+            && let Some(poll) = PollWait::of(conn, view, &batch)
+        {
+            *self = Wait::Poll(poll);
+            return None;
         }
         let (write, next) = WriteWait::begin(conn, view, batch);
         *self = Wait::Write(write);

@@ -17,6 +17,7 @@ use nodesync_raft::replica::timeouts::commit_timeout;
 use nodesync_store::slot::slot_number;
 use nodesync_store::{ReadPosition, RunningRead, ServedSizes, read_work};
 
+use super::polling::{Probe, Probed};
 use super::{UNBLOCKED, waiting_time};
 use crate::blocking::pops::{BlockedId, PopState, Popped, blocked_bytes};
 use crate::completion::ClientAnswer;
@@ -41,8 +42,8 @@ pub(crate) struct PopWait {
     stage: PopStage,
     /// True once the client has been in the wait queues, and has left them to try again.
     has_waited: bool,
-    /// True until XREADGROUP has been proposed. Even without an entry to read, it creates its
-    /// consumer.
+    /// True until XREADGROUP has been proposed, or a probe has found its consumer. Even without an
+    /// entry to read, it creates its consumer.
     must_ask: bool,
     /// True until a strong XREAD has asked for a *tick*: a log entry with the present time, which
     /// expires keys.
@@ -53,6 +54,10 @@ pub(crate) struct PopWait {
 }
 
 enum PopStage {
+    /// The pop has just arrived. `is_sure` is that of its first look.
+    Begin { is_sure: bool },
+    /// Reads may show that the first attempt would find nothing, and needs no entry.
+    Probe(Probe),
     /// The keys must be checked for elements. `is_sure` is true if this node has applied all writes
     /// from before the command, or need not.
     Look { is_sure: bool },
@@ -74,7 +79,7 @@ impl PopWait {
         is_strong: bool,
     ) -> PopWait {
         let deadline = wait_max.map(|wait_max| now + wait_max);
-        let stage = PopStage::Look { is_sure: !is_strong };
+        let stage = PopStage::Begin { is_sure: !is_strong };
         let must_ask = pop.is_of_consumer();
         let (may_tick, needs_master) = (is_strong, !pop.only_reads());
         PopWait { pop, deadline, stage, has_waited: false, must_ask, may_tick, needs_master }
@@ -94,6 +99,35 @@ impl PopWait {
     /// Takes the next step of the pop.
     pub fn poll(&mut self, conn: &mut Connection, view: &impl NodeView) -> Option<Next> {
         match self.stage {
+            PopStage::Begin { is_sure } => {
+                let was_in_vain = mem::take(&mut conn.has_polled_in_vain);
+                // Only these pops would enter the log although they find nothing.
+                let is_idle_elsewhere =
+                    was_in_vain && !self.pop.only_reads() && is_elsewhere(view, &self.pop);
+                self.stage = if self.must_ask || is_idle_elsewhere {
+                    PopStage::Probe(Probe::new(true, was_in_vain))
+                } else {
+                    PopStage::Look { is_sure }
+                };
+                None
+            }
+            PopStage::Probe(ref mut probe) => match probe.poll(view, &self.pop.command) {
+                Probed::Ask(request) => Some(Next::Ask(request)),
+                Probed::Empty(Outcome::Nil) => {
+                    self.must_ask = false;
+                    self.join_queues(view, false)
+                }
+                // XREADGROUP has read an empty history, which never blocks.
+                Probed::Empty(outcome) => {
+                    conn.has_polled_in_vain = true;
+                    conn.finish_pop(Ok(outcome));
+                    conn.done(view)
+                }
+                Probed::Propose => {
+                    self.stage = PopStage::Look { is_sure: false };
+                    None
+                }
+            },
             PopStage::Look { is_sure } => self.look(conn, view, is_sure),
             PopStage::Reading(ref read) if !read.is_ready() => conn.sleep_until_woken(view),
             PopStage::Reading(_) => self.finish_read(conn, view),
@@ -115,13 +149,19 @@ impl PopWait {
         }
     }
 
-    /// Takes the answer to a proposed pop, or to a ReadIndex.
+    /// Takes the answer to a proposed pop, to a probe, or to a ReadIndex.
     pub fn take(
         &mut self,
         conn: &mut Connection,
         view: &impl NodeView,
         answer: ClientAnswer<'_>,
     ) -> Option<Next> {
+        if let PopStage::Probe(probe) = &mut self.stage {
+            if let Err(why) = probe.take(answer) {
+                conn.finish_pop(Ok(Outcome::Failed(Failure::Unserved(why))));
+            }
+            return conn.done(view);
+        }
         let has_popped = matches!(answer, ClientAnswer::Outcomes(..));
         let popped = match answer {
             ClientAnswer::Outcomes(mut outcomes, _) => outcomes.pop().unwrap_or(Outcome::Nil),
@@ -284,6 +324,7 @@ fn end_without_element(conn: &mut Connection, view: &impl NodeView) -> Option<Ne
     let is_error = view.unblocked() == Some(UnblockMode::WithError);
     // All commands get a null array, also those whose usual reply is a single element.
     let nothing = if is_error { Reply::error(UNBLOCKED) } else { Reply::NullArray };
+    conn.has_polled_in_vain = true;
     conn.finish_ask(nothing);
     count_wait(conn, view)
 }
@@ -323,7 +364,7 @@ fn is_behind_others(view: &impl NodeView, pop: &BlockingPop) -> bool {
 /// True if the pop is likely to get an element at once, or an error. False while other clients
 /// are blocked on its keys.
 fn may_pop(view: &impl NodeView, pop: &BlockingPop) -> bool {
-    // XREADGROUP with CLAIM searches for idle entries, which takes too long for an event loop.
+    // XREADGROUP with CLAIM may meet any number of deleted entries: too many for an event loop.
     if pop.only_reads() || pop.claims() {
         return false;
     }

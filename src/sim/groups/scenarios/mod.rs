@@ -114,6 +114,7 @@ fn run_script(stage: &mut ClusterStage, scenario: Scenario) {
         Scenario::WaitFailures => waits::wait_through_failures(stage),
         Scenario::WaitStuck => waits::wait_beside_stuck_lock(stage),
         Scenario::IdleClaims => waits::claim_idle_entries(stage),
+        Scenario::EmptyPolls => waits::poll_in_vain(stage),
         Scenario::SyncedWrites => failures::await_syncs(stage),
         Scenario::AppliedWrites => failures::await_readable_writes(stage),
         Scenario::Publication => failures::publish_past_dead_leader(stage),

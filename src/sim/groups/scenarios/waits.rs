@@ -105,6 +105,68 @@ pub(super) fn claim_idle_entries(stage: &mut ClusterStage) {
     }
 }
 
+/// The index of the latest committed entry of group B.
+fn entries_of_b(stage: &ClusterStage) -> u64 {
+    stage.worlds()[B].view().oracle.commits()
+}
+
+pub(super) fn poll_in_vain(stage: &mut ClusterStage) {
+    const POLLS: u64 = 30;
+    stage.expect(B, "XGROUP CREATE s{b} g 0 MKSTREAM", "OK");
+    for at in [follower(B), follower(A)] {
+        for poll in [
+            "XREADGROUP GROUP g c BLOCK 20 STREAMS s{b} >",
+            "XREADGROUP GROUP g c CLAIM 60000 STREAMS s{b} >",
+            "XAUTOCLAIM s{b} g c 60000 0",
+            "BLPOP q{b} 0.02",
+            "RPOPLPUSH q{b} r{b}",
+        ] {
+            let mut worker = stage.send_lines(at, poll);
+            let empty = stage.reply(&worker);
+            let before = entries_of_b(stage);
+            for _ in 0..POLLS {
+                stage.pass(SECOND / 10);
+                worker = stage.send_more(&worker, poll);
+                stage.expect_reply(&worker, &empty);
+            }
+            let entries = entries_of_b(stage) - before;
+            stage.demand(HOLDS, &format!("{entries} entries for {poll}"), entries < POLLS * 2 / 3);
+            let info = stage.send_lines(follower(C), "XINFO CONSUMERS s{b} g");
+            let info = stage.reply(&info);
+            let idle = info.split(r#""idle", "#).nth(1).and_then(|rest| rest.split(',').next());
+            let is_seen = matches!(idle.map(str::parse::<u64>), Some(Ok(..2_000)));
+            stage.demand(HOLDS, &format!("{info} shows {poll}"), is_seen || !poll.starts_with('X'));
+        }
+    }
+    poll_at_lagging_follower(stage);
+
+    // The time of a poll does not bring back a consumer that was deleted after it.
+    let poll = "XREADGROUP GROUP g c BLOCK 20 STREAMS s{b} >";
+    stage.expect(B, &format!("{poll}; {poll}; XGROUP DELCONSUMER s{{b}} g c"), "1");
+    stage.pass(2 * SECOND);
+    stage.expect(B, "XINFO CONSUMERS s{b} g", "[]");
+    stage.expect(B, &format!("{poll}; XGROUP CREATECONSUMER s{{b}} g c"), "0");
+}
+
+/// A follower whose store lacks an acknowledged job must not report an empty queue.
+fn poll_at_lagging_follower(stage: &mut ClusterStage) {
+    for (poll, push) in [
+        ("LPOP q{b}", "RPUSH q{b} job"),
+        ("XREADGROUP GROUP g c STREAMS s{b} >", "XADD s{b} * name job"),
+    ] {
+        let worker = stage.send_lines(follower(B), poll);
+        stage.reply(&worker);
+        stage.act(B, |world| world.threads(follower(B).node).stall_apply(true));
+        let producer = stage.send_lines(Address { group: B, node: 2 }, push);
+        stage.reply(&producer);
+        let worker = stage.send_more(&worker, poll);
+        stage.pass(QUEUED);
+        stage.act(B, |world| world.threads(follower(B).node).stall_apply(false));
+        let reply = stage.reply(&worker);
+        stage.demand(HOLDS, &format!("{reply} is the job"), reply.contains("job"));
+    }
+}
+
 pub(super) fn wait_beside_stuck_lock(stage: &mut ClusterStage) {
     for at in [follower(B), follower(C)] {
         let stuck = block(stage, at, "BLPOP k{b} shared{b} 0");
