@@ -4,6 +4,7 @@
 mod rdb;
 pub mod real_redis;
 pub mod redis_conf;
+mod redis_shake;
 pub mod redis_twin;
 mod released;
 mod replicaof;

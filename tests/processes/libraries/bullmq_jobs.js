@@ -8,7 +8,9 @@ let queue, events;
 
 require("./rounds")(async (clients, number) => {
   if (number === 0) {
-    const [first, second] = clients.map(({ options: { host, port } }) => ({ connection: { host, port } }));
+    const [first, second] = clients.map(({ options: { host, port, username, password, db } }) => ({
+      connection: { host, port, username, password, db },
+    }));
     [queue, events] = [new Queue("squares", first), new QueueEvents("squares", { ...first, lastEventId: "0" })];
     new Worker("squares", async ({ data }) => (done.push(data.number), data.number ** 2), second);
   }

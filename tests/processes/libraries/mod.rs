@@ -9,6 +9,9 @@
 //! input, and ends a few rounds after the end of that input. `NODESYNC_LIBRARY=celery` runs only
 //! the programs with that word in their names.
 
+mod greedy;
+mod sharing;
+
 use std::fs::File;
 use std::io::{BufRead, BufReader, Read, Seek, Write};
 use std::process::{Command, Stdio};

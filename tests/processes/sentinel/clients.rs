@@ -1,5 +1,6 @@
 //! Unmodified clients of Sentinel keep a job queue working while their node is killed, returns, is
-//! cut off and is healed. `.ci/nightly` installs them; a missing one is named and left out.
+//! cut off and is healed. `.ci/nightly` installs them; a missing one is named and left out. The
+//! cluster clients of phpredis and redisc face the same faults, used as the manual prescribes.
 //!
 //! Each program in `programs/` has two modes. `produce` reads lines `QUEUE NUMBER`, adds that job
 //! and prints `ok` or `failed`. `work QUEUE` appends the number of each job to the file `$DONE`:
@@ -8,7 +9,7 @@
 use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::io::{BufRead, BufReader, Write};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::{ChildStdout, Command, Stdio};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::thread;
@@ -17,7 +18,7 @@ use std::time::Duration;
 use super::access::with_password;
 use super::{await_master, set_links};
 use crate::common::cluster::{Cluster, KillOnDrop};
-use crate::common::{busy, cache_python_modules, eventually};
+use crate::common::{busy, cache_python_modules, eventually, skip};
 use crate::connections::examples::can_load;
 
 const FOLDER: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/processes/sentinel/programs");
@@ -25,12 +26,13 @@ const FOLDER: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/processes/senti
 /// The wait for a step of a client. All of them start at once, and some sleep between attempts.
 const PATIENCE: Duration = Duration::from_secs(120);
 
-/// Runtime, a statement that needs the library, program, and the queue for the steady load.
+/// Runtime, a statement that needs the library (for Go, its package), program, and the queue for
+/// the steady load.
 ///
 /// Celery and Sidekiq take a job by BRPOP, which loses it if the node dies before its reply, as
 /// with Redis. So their workers wait on an empty queue during the faults, and the load of these
 /// moments goes to a queue that a second worker empties at the end.
-const PROGRAMS: [[&str; 4]; 7] = [
+const PROGRAMS: [[&str; 4]; 11] = [
     ["python3", "import redis", "redis_py.py", LIVE],
     ["python3", "import celery, redis", "celery_tasks.py", "later"],
     ["node", "require('ioredis')", "ioredis.js", LIVE],
@@ -38,15 +40,48 @@ const PROGRAMS: [[&str; 4]; 7] = [
     ["node", "require('ioredis'), require('bullmq')", "bullmq.js", LIVE],
     ["ruby", "require 'sidekiq'", "sidekiq_jobs.rb", "later"],
     ["php", "require 'Predis/autoload.php';", "predis.php", LIVE],
+    ["php", "new Redis();", "phpredis.php", LIVE],
+    ["php", "new Redis();", "phpredis_cluster.php", LIVE],
+    ["go", "github.com/FZambia/sentinel", "redigo.go", LIVE],
+    ["go", "github.com/mna/redisc", "redisc.go", LIVE],
 ];
 
 /// The queue whose worker runs through all faults.
 const LIVE: &str = "live";
 
+/// The Go tool, which takes its libraries from Debian's packages and downloads nothing.
+fn go() -> Command {
+    let mut go = Command::new("go");
+    go.envs([("GO111MODULE", "off"), ("GOPATH", "/usr/share/gocode")]).current_dir(FOLDER);
+    go
+}
+
+fn is_installed([runtime, library, name, _]: &[&str; 4]) -> bool {
+    if *runtime != "go" {
+        return can_load(runtime, library, name);
+    }
+    let is_listed = go().args(["list", library]).output().is_ok_and(|it| it.status.success());
+    if !is_listed {
+        skip(&format!("the runtime and the libraries of {name}"));
+    }
+    is_listed
+}
+
+/// The words that start a program. One in Go is built first: the child of `go run` outlives a kill.
+fn command_line(runtime: &str, name: &str, scratch: &Path) -> Vec<PathBuf> {
+    if runtime != "go" {
+        return vec![runtime.into(), name.into()];
+    }
+    let built = scratch.join(name).with_extension("");
+    let status = go().args(["build", "-o"]).arg(&built).args([name, "modes.go"]).status().unwrap();
+    assert!(status.success(), "{name} does not compile");
+    vec![built]
+}
+
 /// The processes of one library.
 struct Application {
-    runtime: &'static str,
     name: &'static str,
+    command_line: Vec<PathBuf>,
     environment: [(&'static str, String); 3],
     done: PathBuf,
     log: PathBuf,
@@ -57,7 +92,7 @@ struct Application {
 }
 
 impl Application {
-    fn new(cluster: &Cluster, runtime: &'static str, name: &'static str, password: &str) -> Self {
+    fn new(cluster: &Cluster, runtime: &str, name: &'static str, password: &str) -> Self {
         let [done, log] =
             ["done", "log"].map(|it| cluster.scratch.path().join(it.to_owned() + name));
         // The leader comes first, so that each fault also hits the client's first sentinel.
@@ -67,13 +102,15 @@ impl Application {
             ("SENTINEL_PASSWORD", password.into()),
             ("DONE", done.display().to_string()),
         ];
-        Application { runtime, name, environment, done, log, processes: Vec::new(), added: 0 }
+        let command_line = command_line(runtime, name, cluster.scratch.path());
+        Application { name, command_line, environment, done, log, processes: Vec::new(), added: 0 }
     }
 
     fn start(&mut self, mode: &[&str]) -> &mut KillOnDrop {
         let log = File::options().create(true).append(true).open(&self.log).unwrap();
-        let mut command = Command::new(self.runtime);
-        command.arg(self.name).args(mode).envs(self.environment.clone()).current_dir(FOLDER);
+        let mut command = Command::new(&self.command_line[0]);
+        command.args(&self.command_line[1..]).args(mode);
+        command.envs(self.environment.clone()).current_dir(FOLDER);
         cache_python_modules(&mut command);
         let output =
             if mode == ["produce"] { Stdio::piped() } else { log.try_clone().unwrap().into() };
@@ -151,8 +188,7 @@ fn survive_all_faults(programs: &[[&'static str; 4]], flags: &[&str], sentinel_p
     let _busy = busy();
     let mut cluster = with_password(3, flags);
     let [middle, high] = [1, 2].map(|at| cluster.nodes[at].port);
-    let present =
-        programs.iter().filter(|[runtime, library, name, _]| can_load(runtime, library, name));
+    let present = programs.iter().filter(|program| is_installed(program));
     let present: Vec<_> = present.map(|program| (program, AtomicUsize::new(0))).collect();
     let stage = AtomicUsize::new(0);
     thread::scope(|scope| {
@@ -198,6 +234,7 @@ fn clients_that_give_their_sentinels_no_password_lose_no_job() {
 #[ignore = "long: .ci/nightly"]
 fn clients_that_give_their_sentinels_the_password_lose_no_job() {
     // Predis 1 drops the password of a sentinel.
-    let programs: Vec<_> = PROGRAMS.into_iter().filter(|[runtime, ..]| *runtime != "php").collect();
+    let programs: Vec<_> =
+        PROGRAMS.into_iter().filter(|[.., name, _]| *name != "predis.php").collect();
     survive_all_faults(&programs, &["--lab=yes"], "secret");
 }
