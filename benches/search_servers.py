@@ -24,6 +24,9 @@ PATIENCE, WORK_PATIENCE = 300, 3600
 # The commands that `send_all` sends before it reads their replies.
 BATCH = 500
 
+# A node keeps its log since the last snapshot in memory. That is no cost of a document.
+SHORT_LOG = ("--snapshot-log", "8mb")
+
 
 class Client:
     """One connection, which neither retries nor interprets replies."""
@@ -152,16 +155,17 @@ def free_ports(count: int) -> list[int]:
 
 
 @contextmanager
-def running(nodesync: str, redis: str, parent: Path, nodes: int = 1) -> Iterator[list[Server]]:
-    """Runs NodeSync and one Redis, both empty. Both sync each write."""
+def running(
+    nodesync: str, redis: str, parent: Path, nodes: int = 1, flags: Sequence[str] = SHORT_LOG
+) -> Iterator[list[Server]]:
+    """Runs NodeSync with these flags, and one Redis. Both are empty, and sync each write."""
     with tempfile.TemporaryDirectory(dir=parent) as name, ExitStack() as stack:
         folder = Path(name)
         redis_port, *ports = free_ports(1 + nodes)
 
         def node_line(port: int) -> list[str]:
             peers = [f"127.0.0.1:{other}" for other in ports if other != port]
-            # A node keeps its log since the last snapshot in memory. That is no cost of a document.
-            return [nodesync, str(port), *peers, "--dir", f"{folder}/{port}", "--snapshot-log", "8mb"]
+            return [nodesync, str(port), *peers, "--dir", f"{folder}/{port}", *flags]
 
         redis_line = [redis, "--port", str(redis_port), "--bind", "127.0.0.1", "--dir", name, "--save", ""]
         redis_line += ["--appendonly", "yes", "--appendfsync", "always", "--auto-aof-rewrite-percentage", "0"]

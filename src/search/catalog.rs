@@ -5,6 +5,7 @@
 mod fits;
 mod leases;
 mod lexicon;
+mod prefixes;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -15,6 +16,7 @@ use nodesync_base::types::{Level, Metadata};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 pub use self::leases::Lease;
+use self::prefixes::Prefixes;
 use super::{Definition, Error, WordPairs};
 
 /// The seeds that keep the digest of a definition apart from that of an alias.
@@ -33,6 +35,7 @@ const NOT_TO_ALIAS: &str = "Unknown index name (or name is an alias itself)";
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Catalog {
     definitions: BTreeMap<Bytes, Arc<Definition>>,
+    prefixes: Prefixes,
     /// For each alias the name of its index.
     aliases: BTreeMap<Bytes, Bytes>,
     /// One for each temporary index, in the order of their names.
@@ -71,7 +74,7 @@ impl Contribution {
 }
 
 impl Catalog {
-    /// The most indexes. Each write is compared with the prefixes of all of them.
+    /// The most indexes. A change of the catalog copies the list of all of them.
     pub const INDEXES_MAX: usize = 1_000;
 
     /// The most prefixes of all indexes.
@@ -94,6 +97,16 @@ impl Catalog {
     /// All definitions, in the order of their names.
     pub fn definitions(&self) -> impl ExactSizeIterator<Item = &Arc<Definition>> {
         self.definitions.values()
+    }
+
+    /// The definitions that cover a key.
+    pub fn covering<'a>(&'a self, key: &'a [u8]) -> impl Iterator<Item = &'a Arc<Definition>> {
+        self.prefixes.covering(key).map(|name| &self.definitions[name])
+    }
+
+    /// The most indexes that cover one key.
+    pub fn overlap_max(&self) -> usize {
+        self.prefixes.overlap_max()
     }
 
     /// The names of the indexes, in ascending order.
@@ -148,6 +161,7 @@ impl Catalog {
         let definition = self.get(name).cloned().ok_or_else(|| Error::new(NOT_TO_DROP))?;
         let name = &definition.name;
         self.definitions.remove(name);
+        self.prefixes.remove(name);
         self.set_lease(name, None);
         self.forget_fits(name);
         self.subtract(Contribution::of_definition(&definition));
@@ -212,6 +226,10 @@ impl Catalog {
         self.exchange(former.unwrap_or_default(), Contribution::of_definition(&definition))?;
         if self.definitions.get(&name).is_some_and(|former| !former.indexes_like(&definition)) {
             self.forget_fits(&name);
+        }
+        // No change of an index changes its prefixes.
+        if former.is_none() {
+            self.prefixes.add(&definition);
         }
         self.definitions.insert(name, Arc::new(definition));
         Ok(())

@@ -39,7 +39,7 @@ use super::{Cutoffs, Error, WordPairs};
 pub const FIELDS_MAX: usize = 1024;
 /// The most TEXT fields of an index, as in Redis.
 pub const TEXT_FIELDS_MAX: usize = 128;
-/// The most prefixes of an index. Each write compares its key with all of them.
+/// The most prefixes of an index. A build compares each key with all of them.
 pub const PREFIXES_MAX: usize = 1024;
 /// The most stop words of an index, as in Redis.
 pub const STOP_WORDS_MAX: usize = 1024;
@@ -316,6 +316,14 @@ impl Definition {
     /// True if `key` has one of the prefixes.
     pub fn covers(&self, key: &[u8]) -> bool {
         self.prefixes.iter().any(|prefix| key.starts_with(prefix))
+    }
+
+    /// The prefixes that cover the same keys, so that no key has two of them. Ascending.
+    pub fn distinct_prefixes(&self) -> Vec<&Bytes> {
+        let mut prefixes = Vec::from_iter(&self.prefixes);
+        prefixes.sort_unstable();
+        prefixes.dedup_by(|longer, kept| longer.starts_with(kept));
+        prefixes
     }
 
     /// True if SKIPINITIALSCAN keeps a document of this version out.

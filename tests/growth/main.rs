@@ -20,6 +20,8 @@ mod costs;
 #[path = "../protocol/driven.rs"]
 mod driven;
 mod footprint;
+mod hash_tags;
+mod indexes;
 mod indexing;
 mod language;
 mod low_memory;

@@ -7,25 +7,39 @@
 
 use std::sync::Arc;
 use std::thread::JoinHandle;
+use std::time::Duration;
 
+use nodesync_base::clock::Now;
 use nodesync_commands::{CatalogChange, Command};
 use nodesync_service::{IndexUpkeep, Request, SearchContext};
 
 use crate::state::shared::Shared;
 use crate::state::threads::spawn;
 
+/// The pause between two checks whether the thread is needed. With `maxdisk` a check visits every
+/// index, so it must not come with each sweep.
+const CHECK_PAUSE: Duration = Duration::from_millis(100);
+
 /// The handle of the thread, if the node has started it. Dropping the handle joins the thread.
 #[derive(Default)]
-pub struct IndexUpkeepThread(Option<JoinHandle<()>>);
+pub struct IndexUpkeepThread {
+    handle: Option<JoinHandle<()>>,
+    next_check: Now,
+}
 
 impl IndexUpkeepThread {
     /// Starts the thread, if this node should have one and has none.
     pub fn start_if_needed(&mut self, shared: &Arc<Shared>) {
-        if self.0.as_ref().is_none_or(JoinHandle::is_finished) && is_needed(shared) {
+        let now = shared.clock.now();
+        if now < self.next_check {
+            return;
+        }
+        self.next_check = now + CHECK_PAUSE;
+        if self.handle.as_ref().is_none_or(JoinHandle::is_finished) && is_needed(shared) {
             let started = spawn(shared, "index-expiry", |shared| run(shared));
             let warn =
                 |error| shared.log_limiter.warn(&format!("The indexes get no upkeep: {error}"));
-            *self = IndexUpkeepThread(started.map_err(warn).ok());
+            self.handle = started.map_err(warn).ok();
         }
     }
 }
@@ -33,7 +47,7 @@ impl IndexUpkeepThread {
 impl Drop for IndexUpkeepThread {
     fn drop(&mut self) {
         // A panic of the thread has stopped the node already.
-        let _ = self.0.take().map(JoinHandle::join);
+        let _ = self.handle.take().map(JoinHandle::join);
     }
 }
 

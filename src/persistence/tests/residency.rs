@@ -140,6 +140,13 @@ fn hot_values_come_back_and_outlast_a_scan_a_bulk_load_and_a_backlog() {
 }
 
 #[test]
+fn values_leave_all_parts_of_a_slot_that_takes_several_visits() {
+    let mut node = Node::new(TieringMode::On);
+    node.fill("SET {tag}", 0..4_000);
+    assert!(node.writer.store().published.residency.counts().cold_keys > 3_300);
+}
+
+#[test]
 fn a_busy_node_takes_fewer_samples_while_no_value_leaves() {
     let mut node = Node::new(TieringMode::On);
     node.fill("SET k", 0..1_000);

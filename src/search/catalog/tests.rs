@@ -162,3 +162,23 @@ fn another_group_can_read_the_part_with_a_temporary_index() {
     let part = with_temporary_index().part_named(&["a".into()]);
     assert_eq!(Catalog::from_bytes(&part.to_bytes()).unwrap(), part);
 }
+
+#[test]
+fn a_key_finds_exactly_the_indexes_that_cover_it() {
+    let (mut rng, mut catalog) = (Rng::new(4), Catalog::default());
+    let word = |rng: &mut Rng, len_max: u64| -> Vec<u8> {
+        (0..rng.below(len_max + 1)).map(|_| b'a' + rng.below(3) as u8).collect()
+    };
+    for _ in 0..1_000 {
+        let name = rng.below(12).to_string();
+        if catalog.drop_index(name.as_bytes()).is_err() {
+            let prefixes = (0..=rng.below(3)).map(|_| word(&mut rng, 4).into()).collect();
+            catalog.create(Definition { prefixes, ..definition(&name, "p") }).unwrap();
+        }
+        let key = word(&mut rng, 5);
+        let mut found = Vec::from_iter(catalog.covering(&key));
+        found.sort_by(|one, other| one.name.cmp(&other.name));
+        assert_eq!(found, Vec::from_iter(catalog.definitions().filter(|it| it.covers(&key))));
+        assert!(found.len() <= catalog.overlap_max());
+    }
+}

@@ -47,6 +47,10 @@ impl Node<'_> {
                 }
                 return LOOK;
             }
+            // No simulated slot is large, so every other process takes all its slots for large.
+            if process.life % 2 == 1 {
+                process.writer.store().due.search_by_blocks();
+            }
             let replica = process.shell.replica();
             let own = replica.propose_own_change(now).map(BackgroundStep::Ask);
             let time = replica.entry_time(now);

@@ -13,6 +13,7 @@
 //! index has fitted (`fit_report.rs`), and snapshots and backups carry that record.
 
 use std::cmp::Reverse;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use nodesync_base::types::Rules;
@@ -118,14 +119,6 @@ impl IndexSize {
     fn footprint(&self) -> u64 {
         self.index_bytes + self.pinned_bytes.max(self.surveyed_bytes)
     }
-
-    fn may_share_documents(&self, other: &IndexSize) -> bool {
-        let (own, other) = (&self.definition, &other.definition);
-        let covers_any = |one: &Definition, other: &Definition| {
-            other.prefixes.iter().any(|prefix| one.covers(prefix))
-        };
-        own.source == other.source && (covers_any(own, other) || covers_any(other, own))
-    }
 }
 
 /// The memory of these indexes with their documents.
@@ -138,11 +131,54 @@ pub(super) fn used_bytes(all: &[IndexSize]) -> u64 {
 fn pinned_bytes(all: &[IndexSize]) -> u64 {
     let mut by_size = Vec::from_iter(all);
     by_size.sort_by_key(|it| Reverse(it.pinned_bytes));
-    let mut disjoint: Vec<&IndexSize> = Vec::new();
-    for index in by_size {
-        if !disjoint.iter().any(|it| it.may_share_documents(index)) {
-            disjoint.push(index);
+    // The prefixes of the counted indexes. None begins with another one of its type, so a further
+    // prefix can only overlap with its two neighbours.
+    let mut counted: BTreeSet<(u8, &[u8])> = BTreeSet::new();
+    let mut bytes = 0;
+    for IndexSize { definition, pinned_bytes, .. } in by_size {
+        let source = definition.source as u8;
+        let prefixes = definition.distinct_prefixes();
+        let overlaps = |prefix: &[u8]| {
+            let before = counted.range(..(source, prefix)).next_back();
+            let after = counted.range((source, prefix)..).next();
+            before.is_some_and(|it| it.0 == source && prefix.starts_with(it.1))
+                || after.is_some_and(|it| it.0 == source && it.1.starts_with(prefix))
+        };
+        if !prefixes.iter().any(|prefix| overlaps(prefix)) {
+            counted.extend(prefixes.into_iter().map(|prefix| (source, &prefix[..])));
+            bytes += pinned_bytes;
         }
     }
-    disjoint.iter().map(|it| it.pinned_bytes).sum()
+    bytes
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn documents_that_two_indexes_may_share_count_once() {
+        let size = |(keys, pinned_bytes): (&str, u64)| {
+            let line = format!("i {keys} SCHEMA f TAG");
+            let words = Vec::from_iter(line.split(' ').map(str::as_bytes));
+            IndexSize {
+                definition: Arc::new(Definition::parse(&words).unwrap()),
+                index_bytes: 0,
+                pinned_bytes,
+                surveyed_bytes: 0,
+                is_building: false,
+                history: FitHistory::Unknown,
+            }
+        };
+        let sizes = [
+            ("PREFIX 3 ab abc x", 64),
+            ("PREFIX 1 a", 32),
+            ("PREFIX 2 q abd", 16),
+            ("PREFIX 1 x", 8),
+            ("PREFIX 1 ac", 4),
+            ("PREFIX 1 q", 2),
+            ("ON JSON PREFIX 1 ab", 1),
+        ];
+        assert_eq!(used_bytes(&sizes.map(size)), 64 + 4 + 2 + 1);
+    }
 }

@@ -259,6 +259,15 @@ impl Builder {
             && self.index.due(self.position.time).is_none()
     }
 
+    /// True if it needs no turn before its next change.
+    pub fn is_idle(&self) -> bool {
+        self.is_complete()
+            && !self.is_building()
+            && !self.is_starved
+            && self.kept.is_none()
+            && !self.index.has_work()
+    }
+
     /// True if a document of the index, or a field of one, has an expiry.
     pub fn has_expiries(&self) -> bool {
         self.index.has_expiries()

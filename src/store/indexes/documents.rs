@@ -65,7 +65,7 @@ impl ResidentDocuments {
         !record.is_text()
             && !record.is_cold()
             && Database::of(record.key()) == Database::ZERO
-            && self.catalog.get().definitions().any(|it| holds(it))
+            && self.catalog.get().covering(record.key()).any(|it| holds(it))
     }
 
     /// Lets the documents of a discarded index go cold. Call it under the lock of the backlogs.

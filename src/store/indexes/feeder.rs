@@ -15,7 +15,7 @@ use nodesync_search::{Catalog, Definition};
 
 use super::backlog::{Backlog, LogPosition, Reload};
 use super::build_limit::FitHistory;
-use super::shared::{Backlogs, DerivedIndex, is_same};
+use super::shared::{DerivedIndex, is_same};
 use crate::accounting::keyspace::Accounting;
 use crate::records::map::{Map, TABLE_BYTES_PER_RECORD};
 use crate::records::slot::slot_number;
@@ -100,7 +100,7 @@ impl Feeder {
         let is_reloaded = self.reloaded.as_ref().is_some_and(|it| it.get(slot_number(key)));
         if Database::of(key) == Database::ZERO && !is_reloaded {
             let record = LazyCell::new(record);
-            for definition in self.catalog.definitions().filter(|it| it.covers(key)) {
+            for definition in self.catalog.covering(key) {
                 let changed = self.changed.entry(definition.name.clone()).or_default();
                 self.count += usize::from(changed.records.put(Record::clone(&record)).is_none());
                 changed.has_crossing |= self.is_crossing;
@@ -128,8 +128,9 @@ impl Feeder {
     pub fn empty_indexes(&mut self, store: &Store) -> impl Fn() -> bool + use<> {
         let mut backlogs = store.indexes.backlogs.lock();
         // A discarded index holds nothing, and must stay failed.
-        let taken = backlogs.indexes.extract_if(.., |_, (index, _)| !index.is_discarded());
-        let taken = Vec::from_iter(taken.map(|(_, it)| it));
+        let working = backlogs.indexes.iter().filter(|(_, (index, _))| !index.is_discarded());
+        let names = Vec::from_iter(working.map(|(name, _)| name.clone()));
+        let taken = Vec::from_iter(names.iter().filter_map(|name| backlogs.remove(name)));
         drop(backlogs);
         self.changed.clear();
         self.note_reload(SlotRange::ALL);
@@ -177,18 +178,25 @@ impl Feeder {
         let mut backlogs = store.indexes.backlogs.lock();
         let applied = position.applied;
         let data_growth = position.data_bytes.saturating_sub(backlogs.position.data_bytes);
-        backlogs.position = position;
-        let Backlogs { indexes, dropped: to_free, .. } = &mut *backlogs;
+        if has_new_catalog {
+            backlogs.catalog = Arc::clone(&self.catalog);
+        }
+        if !dropped.is_empty() || !created.is_empty() {
+            backlogs.overlap_max = self.catalog.overlap_max() as u64;
+        }
         dropped.iter().for_each(|it| store.indexes.documents.forget_release(&it.name));
         // Under the lock that also adds their reload, so no query takes them for complete.
         for (definition, history) in self.emptied.drain(..) {
-            let name = definition.name.clone();
-            let index = Arc::new(DerivedIndex::new(definition, history, &store.indexes));
-            indexes.insert(name, (index, Backlog::default()));
+            let index = DerivedIndex::new(definition, history, &store.indexes);
+            backlogs.insert(index, Backlog::default());
         }
-        to_free.extend(dropped.iter().filter_map(|definition| indexes.remove(&definition.name)));
+        for definition in &dropped {
+            let removed = backlogs.remove(&definition.name);
+            backlogs.dropped.extend(removed);
+        }
         if let Some(reload) = &reload {
-            for (_, backlog) in indexes.values_mut() {
+            for name in Vec::from_iter(backlogs.indexes.keys().cloned()) {
+                let backlog = backlogs.wake(&name).expect("the name was just listed");
                 backlog.reload(Arc::clone(reload));
                 backlog.crossed_at = applied;
             }
@@ -197,7 +205,7 @@ impl Feeder {
         let is_reloaded =
             |key: &[u8]| reload.as_ref().is_some_and(|it| it.slots.get(slot_number(key)));
         for (name, Changed { records, has_crossing }) in changed {
-            let Some((_, backlog)) = indexes.get_mut(&name) else { continue };
+            let Some(backlog) = backlogs.wake(&name) else { continue };
             if has_crossing {
                 backlog.crossed_at = applied;
             }
@@ -209,10 +217,10 @@ impl Feeder {
         let history = self.inherited.unwrap_or(FitHistory::NeverFitted);
         for definition in created {
             let backlog = Backlog::of_reloads(Vec::from_iter(for_created.clone()), applied);
-            let name = definition.name.clone();
-            let index = Arc::new(DerivedIndex::new(definition, history, &store.indexes));
-            indexes.insert(name, (index, backlog));
+            backlogs.insert(DerivedIndex::new(definition, history, &store.indexes), backlog);
         }
+        // Last: an index that wakes was complete at the former position.
+        backlogs.position = position;
     }
 
     /// Takes the store's catalog. Returns the definitions that it drops, and the new ones.
@@ -236,7 +244,7 @@ impl Store {
         if self.indexes.count_building() > 0 {
             return has_unfit.store(true, Ordering::Relaxed);
         }
-        for failed in self.indexes.all().iter().filter(|it| it.retry.lock().is_some()) {
+        for failed in self.indexes.active().iter().filter(|it| it.retry.lock().is_some()) {
             let margin = failed.margin(self, self.stats().memory());
             if failed.retry.lock().as_mut().is_some_and(|it| it.is_due(margin, self.memory.max())) {
                 self.rebuild(failed);
@@ -251,12 +259,12 @@ impl Store {
         let (definition, history) =
             (Arc::clone(failed.definition()), failed.history_of_retry(self));
         let name = definition.name.clone();
-        let index = Arc::new(DerivedIndex::new(definition, history, &self.indexes));
+        let index = DerivedIndex::new(definition, history, &self.indexes);
         let reload = share_slots(self, SlotSet::new(true));
         let mut backlogs = self.indexes.backlogs.lock();
         let backlog = Backlog::of_reloads(vec![reload], backlogs.position.applied);
         self.indexes.documents.forget_release(&name);
-        let replaced = backlogs.indexes.insert(name, (index, backlog));
+        let replaced = backlogs.insert(index, backlog);
         backlogs.dropped.extend(replaced);
         self.indexes.has_news.store(true, Ordering::Relaxed);
     }

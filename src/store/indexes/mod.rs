@@ -10,6 +10,7 @@
 //! |---|---|
 //! | `feeder` | the writer's side: collects the records of an entry |
 //! | `backlog` | the changes that an index does not have yet |
+//! | `activity` | which indexes have work; the sums of all others |
 //! | `builder` | brings these changes into an index, turn by turn |
 //! | `documents` | loads cold documents, and keeps them resident |
 //! | `survey` | adds up the cold documents of a build before it loads any |
@@ -51,6 +52,7 @@
 //! indexes and the other nodes are not affected. An index that has lacked memory is built again
 //! once there is more.
 
+mod activity;
 mod backlog;
 mod build_limit;
 mod builder;

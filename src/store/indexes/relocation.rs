@@ -8,9 +8,10 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use bytes::Bytes;
 use nodesync_base::types::{Database, Record};
 use nodesync_base::values::{PathCopy, Relocatable, Relocation};
-use nodesync_search::Definition;
+use nodesync_search::{Catalog, Definition};
 
 use super::documents::is_document_of;
 use super::shared::Indexes;
@@ -23,10 +24,11 @@ const BUILDER_WAIT: Duration = Duration::from_millis(1);
 
 /// The documents that one step of a walk moves.
 pub(crate) struct DocumentMoves {
-    /// The indexes that can follow a move.
-    following: Vec<Arc<Definition>>,
-    /// The indexes that read existing keys. They may take an original after it has moved.
-    building: Vec<Arc<Definition>>,
+    catalog: Arc<Catalog>,
+    /// The names of the discarded indexes, which hold no documents. Ascending.
+    discarded: Vec<Bytes>,
+    /// Those of the indexes that read existing keys. They may take an original after it has moved.
+    building: Vec<Bytes>,
     /// Each copy, with the bytes that have moved.
     moved: Vec<(Record, usize)>,
 }
@@ -34,13 +36,19 @@ pub(crate) struct DocumentMoves {
 impl DocumentMoves {
     /// True if a record moves as a document. Any other one moves only if it is not shared.
     pub fn covers(&self, record: &Record) -> bool {
-        let is_in = |indexes: &[Arc<Definition>]| {
-            indexes.iter().any(|definition| is_document_of(definition, record))
-        };
-        is_in(&self.following)
-            && !is_in(&self.building)
+        let is_building = |it: &Arc<Definition>| self.building.binary_search(&it.name).is_ok();
+        !self.catalog.is_empty()
+            && self.holders(record).next().is_some()
+            && !self.holders(record).any(is_building)
             && !record.is_cold()
             && Database::of(record.key()) == Database::ZERO
+    }
+
+    /// The indexes that hold a record, or are about to.
+    fn holders<'a>(&'a self, record: &'a Record) -> impl Iterator<Item = &'a Arc<Definition>> {
+        self.catalog.covering(record.key()).filter(move |it| {
+            is_document_of(it, record) && self.discarded.binary_search(&it.name).is_err()
+        })
     }
 
     /// Notes the copy that has replaced a document.
@@ -52,17 +60,19 @@ impl DocumentMoves {
 impl Indexes {
     /// Begins a step over the slots. `None` while an index keeps too many originals.
     pub(crate) fn begin_moves(&self) -> Option<DocumentMoves> {
-        let (following, building, moved) = Default::default();
-        let mut moves = DocumentMoves { following, building, moved };
-        for (index, backlog) in self.backlogs.lock().indexes.values() {
+        let backlogs = self.backlogs.lock();
+        let (discarded, building, moved) = Default::default();
+        let catalog = Arc::clone(&backlogs.catalog);
+        let mut moves = DocumentMoves { catalog, discarded, building, moved };
+        for (index, backlog) in backlogs.active() {
             if backlog.moves.bytes > MOVED_BYTES_MAX {
                 return None;
             }
-            // A discarded index holds no documents.
-            if !index.is_discarded() {
-                let has_build = index.has_build(backlog);
-                let list = if has_build { &mut moves.building } else { &mut moves.following };
-                list.push(Arc::clone(index.definition()));
+            let name = &index.definition().name;
+            if index.is_discarded() {
+                moves.discarded.push(name.clone());
+            } else if index.has_build(backlog) {
+                moves.building.push(name.clone());
             }
         }
         Some(moves)
@@ -73,10 +83,12 @@ impl Indexes {
         if moves.moved.is_empty() {
             return;
         }
-        for (index, backlog) in self.backlogs.lock().indexes.values_mut() {
-            let is_own = |(copy, _): &&(Record, usize)| is_document_of(index.definition(), copy);
-            for (copy, bytes) in moves.moved.iter().filter(is_own) {
-                backlog.put_moved(copy.clone(), *bytes);
+        let mut backlogs = self.backlogs.lock();
+        for (copy, bytes) in &moves.moved {
+            for definition in moves.holders(copy) {
+                if let Some(backlog) = backlogs.wake(&definition.name) {
+                    backlog.put_moved(copy.clone(), *bytes);
+                }
             }
         }
         self.has_news.store(true, Ordering::Relaxed);
@@ -90,8 +102,11 @@ impl Indexes {
         path: &mut Vec<usize>,
         relocation: &mut Relocation<'_>,
     ) -> Option<bool> {
-        let all = self.all();
-        if let Some(index) = all.get(number) {
+        let backlogs = self.backlogs.lock();
+        let count = backlogs.indexes.len();
+        let index = backlogs.indexes.values().nth(number).map(|(index, _)| Arc::clone(index));
+        drop(backlogs);
+        if let Some(index) = index {
             let Some(mut builder) = index.builder.try_lock_for(BUILDER_WAIT) else {
                 return Some(false);
             };
@@ -100,7 +115,7 @@ impl Indexes {
         }
         // The writer takes this lock for each entry too.
         let mut state = self.labels.state.write();
-        let labels = &mut state.databases.get_mut(number - all.len())?.index;
+        let labels = &mut state.databases.get_mut(number - count)?.index;
         if let Some(moved) = PathCopy::step(relocation, path, |walk| labels.relocated(walk)) {
             *labels = moved;
         }

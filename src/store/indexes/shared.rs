@@ -12,10 +12,12 @@ use std::{mem, ptr};
 use bytes::Bytes;
 use nodesync_base::clock::Now;
 use nodesync_base::types::{GroupId, MemoryLimit, Replicated, WorkingMemory};
-use nodesync_search::schema::Source;
+use nodesync_base::values::steps;
 use nodesync_search::{Catalog, Definition, Index, IndexFailure};
 use parking_lot::{Mutex, MutexGuard};
+use xxhash_rust::xxh3::xxh3_64_with_seed;
 
+use super::activity::{Activity, RestingIndex};
 use super::backlog::{Backlog, LogPosition};
 use super::build_limit::{BuildVerdict, FitHistory, IndexSize, used_bytes};
 use super::builder::{Builder, IndexVersion, Lag, TurnLimits};
@@ -83,10 +85,54 @@ pub struct WriteWindow {
 pub(super) struct Backlogs {
     /// The end of all backlogs. It stands still while there is no index.
     pub position: LogPosition,
-    /// By the name of the index.
+    /// The catalog at that position.
+    pub catalog: Arc<Catalog>,
+    /// The most indexes that cover one key.
+    pub overlap_max: u64,
+    /// By the name of the index. Only the methods below change it, so that `activity` follows.
     pub indexes: BTreeMap<Bytes, (Arc<DerivedIndex>, Backlog)>,
+    activity: Activity,
     /// Indexes without a definition. Freeing them takes too long for the writer.
     pub dropped: Vec<(Arc<DerivedIndex>, Backlog)>,
+}
+
+impl Backlogs {
+    /// Adds an index. Returns the one that has had its name.
+    pub fn insert(
+        &mut self,
+        index: DerivedIndex,
+        backlog: Backlog,
+    ) -> Option<(Arc<DerivedIndex>, Backlog)> {
+        let name = index.definition.name.clone();
+        self.activity.wake(&name);
+        self.indexes.insert(name, (Arc::new(index), backlog))
+    }
+
+    pub fn remove(&mut self, name: &Bytes) -> Option<(Arc<DerivedIndex>, Backlog)> {
+        self.activity.forget(name);
+        self.indexes.remove(name)
+    }
+
+    /// Makes an index active, and returns its backlog.
+    pub fn wake(&mut self, name: &Bytes) -> Option<&mut Backlog> {
+        let (index, backlog) = self.indexes.get_mut(name)?;
+        if self.activity.wake(name) {
+            // No entry has concerned it while it rested, so it has followed the records up to here.
+            index.data_bytes.store(self.position.data_bytes, Ordering::Relaxed);
+        }
+        Some(backlog)
+    }
+
+    /// The indexes that have work or have failed, in the order of their names.
+    pub fn active(&self) -> impl Iterator<Item = &(Arc<DerivedIndex>, Backlog)> {
+        self.activity.active().map(|name| &self.indexes[name])
+    }
+
+    /// The backlog of an index, unless that was dropped. Another index may have its name by then.
+    fn backlog_of(&self, index: &DerivedIndex) -> Option<&Backlog> {
+        let (held, backlog) = self.indexes.get(&index.definition.name)?;
+        ptr::eq(&**held, index).then_some(backlog)
+    }
 }
 
 /// One index of a store.
@@ -95,6 +141,8 @@ pub struct DerivedIndex {
     pub(super) builder: Mutex<Builder>,
     /// Its part of the sum, and the sum.
     memory: (AtomicU64, Arc<AtomicU64>),
+    /// A digest of its type and its prefixes. Indexes with the same one share their documents.
+    scope: u64,
     /// The memory of its documents' values.
     document_bytes: AtomicU64,
     /// The builder's `pinned_bytes` and `surveyed_bytes`.
@@ -142,7 +190,9 @@ impl DerivedIndex {
         let memory = (AtomicU64::new(0), Arc::clone(&all.memory));
         let (data_bytes, is_behind, is_building, completed) = Default::default();
         let failure = Mutex::new(all.disabled.lock().clone());
+        let mix = |seed, prefix: &Bytes| xxh3_64_with_seed(prefix, seed);
         DerivedIndex {
+            scope: definition.prefixes.iter().fold(definition.source as u64, mix),
             definition,
             file_id: builder.file_id(),
             builder: Mutex::new(builder),
@@ -199,7 +249,9 @@ impl DerivedIndex {
             if let Some(version) = builder.version(wanted) {
                 return Ok(version);
             }
-            if !self.turn(store, &mut builder) {
+            let has_worked = self.turn(store, &mut builder);
+            self.rest_if_idle(store, &builder);
+            if !has_worked {
                 break;
             }
             // Other queries may need no more than the index has already.
@@ -234,14 +286,37 @@ impl DerivedIndex {
             self.change(store, &mut builder, &Builder::work_in_background);
             has_worked = true;
         }
+        if !has_worked {
+            self.rest_if_idle(store, &builder);
+        }
         // A waiting query goes before the next turn.
         MutexGuard::unlock_fair(builder);
         has_worked
     }
 
+    /// Ends the turns of the background thread for this index, until it gets a change.
+    fn rest_if_idle(&self, store: &Store, builder: &Builder) {
+        if !builder.is_idle() || self.failure.lock().is_some() {
+            return;
+        }
+        let figures = RestingIndex {
+            index_bytes: self.memory.0.load(Ordering::Relaxed),
+            rate: self.growth.lock().ceiling(),
+            scope: self.scope,
+            document_bytes: self.document_bytes.load(Ordering::Relaxed),
+        };
+        let mut backlogs = store.indexes.backlogs.lock();
+        // Under the lock: the writer either has added its change, or will wake the index for it.
+        if backlogs.backlog_of(self).is_some_and(|it| it.is_empty() && it.moves.records.is_empty())
+        {
+            backlogs.activity.rest(&self.definition.name, figures);
+        }
+    }
+
     /// Brings changes into the index for one turn. Returns false if there was nothing to do, or no
     /// memory for it.
     fn turn(&self, store: &Store, builder: &mut Builder) -> bool {
+        steps::count(1);
         let document_bytes = store.document_bytes_max().filter(|bytes| {
             self.judge_build(store, builder) != BuildVerdict::Wait
                 && store.indexes.process_has_memory(store.working_memory())
@@ -256,13 +331,14 @@ impl DerivedIndex {
         };
         let is_complete = builder.is_complete();
         let mut backlogs = store.indexes.backlogs.lock();
-        let Backlogs { position, indexes, .. } = &mut *backlogs;
-        // The index may have been dropped, and another one may have its name.
-        let own = indexes.get_mut(&self.definition.name).filter(|it| ptr::eq(&*it.0, self));
-        let Some((_, backlog)) = own else { return false };
+        if backlogs.backlog_of(self).is_none() {
+            return false;
+        }
+        let position = backlogs.position.clone();
+        // A query gives a resting index a turn too, in which documents may expire.
+        let backlog = backlogs.wake(&self.definition.name).expect("its backlog was just found");
         let moved = mem::take(&mut backlog.moves).records;
-        let taken =
-            (is_complete || is_wanted(backlog)).then(|| (mem::take(backlog), position.clone()));
+        let taken = (is_complete || is_wanted(backlog)).then(|| (mem::take(backlog), position));
         let has_reload = taken.as_ref().is_some_and(|(backlog, _)| !backlog.reloads.is_empty());
         self.is_behind.store(true, Ordering::Relaxed);
         // Under the lock: a reader finds a change either in the backlog or in this flag.
@@ -529,19 +605,23 @@ impl Indexes {
         self.backlogs.lock().indexes.values().map(|(index, _)| Arc::clone(index)).collect()
     }
 
+    /// The indexes that have work or have failed.
+    pub(super) fn active(&self) -> Vec<Arc<DerivedIndex>> {
+        self.backlogs.lock().active().map(|(index, _)| Arc::clone(index)).collect()
+    }
+
     /// True if a builder has changes left. After [`Store::work_on_indexes`] has found nothing to
     /// do, these wait for memory.
     pub fn has_work_left(&self) -> bool {
-        let backlogs = self.backlogs.lock();
-        backlogs.indexes.values().any(|(index, _)| index.is_behind.load(Ordering::Relaxed))
+        self.backlogs.lock().active().any(|(index, _)| index.is_behind.load(Ordering::Relaxed))
     }
 
     /// The name of each failed index, with the reason.
     pub fn failures(&self) -> Vec<(Bytes, String)> {
-        let failure = |(name, (index, _)): (&Bytes, &(Arc<DerivedIndex>, Backlog))| {
-            Some((name.clone(), index.failure()?.to_string()))
+        let failure = |(index, _): &(Arc<DerivedIndex>, Backlog)| {
+            Some((index.definition.name.clone(), index.failure()?.to_string()))
         };
-        self.backlogs.lock().indexes.iter().filter_map(failure).collect()
+        self.backlogs.lock().active().filter_map(failure).collect()
     }
 
     /// Fails each index that the writer makes from now on, for this reason.
@@ -569,16 +649,15 @@ impl Indexes {
     /// prefixes share their documents.
     pub fn document_bytes(&self) -> u64 {
         let backlogs = self.backlogs.lock();
-        let mut shares: Vec<((&Source, &[Bytes]), u64)> = Vec::new();
-        for (index, _) in backlogs.indexes.values() {
-            let keys = (&index.definition.source, &index.definition.prefixes[..]);
-            let bytes = index.document_bytes.load(Ordering::Relaxed);
-            match shares.iter_mut().find(|(known, _)| *known == keys) {
-                Some((_, most)) => *most = bytes.max(*most),
-                None => shares.push((keys, bytes)),
-            }
+        let mut by_scope: BTreeMap<u64, u64> = BTreeMap::new();
+        for (index, _) in backlogs.active() {
+            let most = by_scope.entry(index.scope).or_default();
+            *most = index.document_bytes.load(Ordering::Relaxed).max(*most);
         }
-        shares.iter().map(|(_, bytes)| bytes).sum()
+        let resting = &backlogs.activity;
+        let beyond_resting =
+            |(scope, bytes): (u64, u64)| bytes.saturating_sub(resting.document_bytes_of(scope));
+        resting.document_bytes() + by_scope.into_iter().map(beyond_resting).sum::<u64>()
     }
 
     /// About their memory once they have followed the records, which take `data_bytes` now. Without
@@ -598,7 +677,9 @@ impl Indexes {
             let trusted = if growth.is_measured { MemoryLimit::RESERVE_MIN } else { 0 };
             bytes + growth.index_bytes_for(added).min(bytes.max(trusted))
         };
-        self.backlogs.lock().indexes.values().map(estimate).sum::<u64>() + self.labels.memory()
+        let backlogs = self.backlogs.lock();
+        let active_bytes: u64 = backlogs.active().map(estimate).sum();
+        active_bytes + backlogs.activity.index_bytes() + self.labels.memory()
     }
 
     /// Takes in the limit of an entry, which is the lowest of all members.
@@ -630,19 +711,22 @@ impl Indexes {
     /// that these lack already. `None` if no index takes documents, or no member has a limit.
     pub(crate) fn write_window(&self, own_headroom: u64, data_bytes: u64) -> Option<WriteWindow> {
         let backlogs = self.backlogs.lock();
-        let working = backlogs.indexes.values().filter(|(index, _)| index.failure.lock().is_none());
-        let mut rate = 0;
+        let working = backlogs.active().filter(|(index, _)| index.failure.lock().is_none());
+        let mut rate_sum = backlogs.activity.rate_sum();
+        let mut rate_max = backlogs.activity.rate_max();
         let mut owed = 0_u64;
         let mut unloaded = 0;
         let mut is_building = false;
         for (index, backlog) in working {
             let growth = *index.growth.lock();
-            // A document may go into all indexes.
-            rate += growth.ceiling();
+            rate_sum += growth.ceiling();
+            rate_max = growth.ceiling().max(rate_max);
             owed = owed.saturating_add(growth.index_bytes_for(index.unindexed_bytes(backlog)));
             unloaded = index.unloaded_bytes().max(unloaded);
             is_building |= index.is_building.load(Ordering::Relaxed);
         }
+        // A document may go into all indexes that cover its key.
+        let rate = rate_sum.min(rate_max.saturating_mul(backlogs.overlap_max));
         // The limit of a replayed entry has counted the index that this node is building again.
         let headroom = if is_building {
             own_headroom.saturating_sub(unloaded)
@@ -735,6 +819,11 @@ impl Indexes {
         let is_building = |(index, backlog): &(Arc<DerivedIndex>, Backlog)| {
             index.has_build(backlog) && index.failure().is_none()
         };
+        let has_all_builders = Arc::ptr_eq(&catalog, &backlogs.catalog)
+            && catalog.definitions().len() == backlogs.indexes.len();
+        if has_all_builders {
+            return backlogs.active().filter(|it| is_building(it)).count();
+        }
         // A new index is in the catalog before it has a builder.
         let indexes = catalog.definitions().map(|it| backlogs.indexes.get(&it.name));
         indexes.filter(|index| index.is_none_or(is_building)).count()
@@ -779,13 +868,13 @@ impl Store {
         self.layout().map_or(GroupId::FIRST, |layout| layout.own)
     }
 
-    /// Gives each index one turn, and frees dropped ones. Returns false if there was nothing to do.
+    /// Gives each active index one turn, and frees dropped ones. False if there was nothing to do.
     pub fn work_on_indexes(&self) -> bool {
         let dropped = mem::take(&mut self.indexes.backlogs.lock().dropped);
         let mut has_worked = !dropped.is_empty();
         drop(dropped);
         has_worked |= self.indexes.labels.work(self);
-        for index in self.indexes.all() {
+        for index in self.indexes.active() {
             has_worked |= index.work(self);
         }
         has_worked

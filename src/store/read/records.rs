@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use nodesync_base::rng::Rng;
 use nodesync_base::types::{
     Database, EvictionPolicy, Failure, KeyState, Outcome, Record, UnixTime, Version, WorkingMemory,
 };
@@ -11,12 +12,17 @@ use nodesync_commands::{Command, Find, Headroom, Ran, Records};
 use super::walk::Walk;
 use crate::Store;
 use crate::records::entropy::random;
+use crate::records::layers::Layers;
 use crate::records::map::Map;
 use crate::records::slot::{LockOrder, SLOTS, slot_of, slots_of};
 use crate::records::view::View;
 
 /// Reads outside the log stop once their outcomes take this much memory.
 const READ_BYTES_MAX: usize = 4 << 20;
+
+/// RANDOMKEY chooses among this many neighbours in a table. The first key from a random position on
+/// would favour the keys after gaps.
+const RANDOM_CANDIDATES: usize = 32;
 
 /// True for the record of an eventual write. No other write has its version.
 fn is_stamped(record: &Record) -> bool {
@@ -316,15 +322,21 @@ impl View<'_> {
         self.store.overlays().count_keys(database, self.is_newest).cast_signed()
     }
 
-    /// The first key that exists from a random slot on, among its neighbours a random one.
+    /// A random key of the first slot that has one, from a random slot on.
     pub(crate) fn random_key(&self, database: Database) -> Outcome {
-        let random = random();
-        let from = random as usize % SLOTS;
-        let nth = (random >> 32) as usize;
+        let mut rng = Rng::new(random());
+        let from = rng.below(SLOTS as u64) as usize;
         for slot in (from..SLOTS).chain(0..from) {
-            let mut names = self.names(slots_of(database).start + slot);
-            if !names.is_empty() {
-                return Outcome::Value(names.swap_remove(nth % names.len()));
+            let (base, over) = self.slot_maps(slots_of(database).start + slot);
+            if base.is_empty() && over.is_empty() {
+                continue;
+            }
+            let records = Layers::new(&base, Some(&over)).starting_anywhere(rng.bits());
+            let live = records.filter(|record| self.is_live(record));
+            let candidates = Vec::from_iter(live.take(RANDOM_CANDIDATES));
+            if !candidates.is_empty() {
+                let chosen = candidates[rng.below(candidates.len() as u64) as usize];
+                return Outcome::Value(Database::client_key(chosen.share_key()));
             }
         }
         Outcome::Nil

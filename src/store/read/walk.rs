@@ -17,6 +17,7 @@ use nodesync_commands::{Command, Keys, Scan};
 use super::packed_names::{PackedNames, try_take};
 use super::ranges::Page;
 use crate::Store;
+use crate::records::layers::Layers;
 use crate::records::map::Map;
 use crate::records::slot::{SLOTS, Slot, database_of, slots_of};
 use crate::records::view::View;
@@ -68,8 +69,8 @@ struct SlotWalk {
     base: Map,
     /// Records that replace those of the same keys in `base`.
     over: Map,
-    /// The number of names that are matched, and the place in the next one.
-    done: usize,
+    /// The [position](Layers) of the next record, and the place of the match in its name.
+    position: usize,
     place: Place,
     /// The number of names that were found in earlier slots.
     found_before: usize,
@@ -231,11 +232,13 @@ impl SlotWalk {
         names: &mut Vec<Value>,
         steps: &mut u64,
     ) -> SlotProgress {
-        let base = self.base.iter().filter(|record| !self.over.contains(record.key()));
-        // Count expired records in `done` too. Deadlines may pass between two parts: if expired
-        // records were left out before `skip`, the walk would skip other names.
-        let records = base.chain(self.over.iter());
-        for record in records.skip(self.done) {
+        let layers = Layers::new(&self.base, Some(&self.over));
+        for (position, record) in layers.range(self.position..layers.positions()) {
+            self.position = position;
+            // Without a pattern nothing else would end the turn in a large slot.
+            if *steps == 0 {
+                return SlotProgress::OutOfSteps;
+            }
             if names.len() == names.capacity() {
                 return SlotProgress::ListIsFull;
             }
@@ -248,7 +251,6 @@ impl SlotWalk {
                     None => return SlotProgress::OutOfSteps,
                 },
             };
-            self.done += 1;
             self.place = Place::default();
             *steps = steps.saturating_sub(NAME_STEPS);
             if matches {
@@ -297,15 +299,6 @@ impl View<'_> {
         }
     }
 
-    /// The names in a slot, in ascending order.
-    pub(crate) fn names(self, slot: usize) -> Vec<Value> {
-        let mut walk = self.slot_walk(slot, 0);
-        // With one spare place the list never counts as full.
-        let mut names = Vec::with_capacity(walk.base.len() + walk.over.len() + 1);
-        walk.advance(self, (None, None), &mut names, &mut { u64::MAX });
-        names
-    }
-
     /// The records of all keys of a database, in no certain order.
     pub(crate) fn live_records(self, database: Database, time: UnixTime) -> Vec<Record> {
         // Exact but for a stage. A list that doubles would take up to three times the memory.
@@ -328,7 +321,7 @@ impl View<'_> {
 
     fn slot_walk(self, place: usize, found_before: usize) -> SlotWalk {
         let (base, over) = self.slot_maps(place);
-        SlotWalk { base, over, done: 0, place: Place::default(), found_before }
+        SlotWalk { base, over, position: 0, place: Place::default(), found_before }
     }
 
     /// A share of a slot's map, and the records that replace those of the same keys in it.

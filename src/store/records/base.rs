@@ -10,25 +10,45 @@
 //! Left out: removals in the delta. Only tombstones are ever removed, when a checkpoint makes them
 //! superfluous, and for that a shared map is copied.
 
-use nodesync_base::allocations;
-use nodesync_base::types::{Record, Version};
+use std::mem;
 
+use nodesync_base::allocations;
+use nodesync_base::types::{Record, UnixTime, Version};
+
+use super::expiry_bounds::{ExpiryBounds, NEVER};
+use super::layers::Layers;
 use super::map::{Map, TABLE_BYTES_PER_RECORD};
 
 /// The memory of a slot's first table, or of its delta's. The number of slots bounds their sum.
-const LEAST_TABLE_BYTES: u64 = 128;
+const LEAST_TABLE_BYTES: u64 = 144;
 
 /// The records of one slot that the log has applied, copied on write. A clone shares them.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Base {
     /// Changes only while no snapshot and no reader shares it.
     map: Map,
-    /// Records that replace those of the same keys in `map`. Never an empty map.
-    delta: Option<Box<Map>>,
+    extras: Option<Box<Extras>>,
     /// The number of keys whose present record is no tombstone.
     keys: u64,
     /// No record has a later version.
     version_max: Version,
+}
+
+/// The parts that few slots have. They share one pointer, so a usual write makes one test for all.
+#[derive(Clone, Debug, Default)]
+struct Extras {
+    /// Records that replace those of the same keys in the map.
+    delta: Map,
+    /// Only a large slot has bounds, from the first search for its expired records on.
+    map_bounds: ExpiryBounds,
+    delta_bounds: ExpiryBounds,
+}
+
+/// One of the two maps of a base.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Layer {
+    Map,
+    Delta,
 }
 
 /// 1 for a record that DBSIZE counts, even if it has just expired. Otherwise 0.
@@ -44,12 +64,17 @@ impl Base {
 
     /// True if it has a delta, and nothing shares its map any more.
     pub fn may_fold(&self) -> bool {
-        self.delta.is_some() && !self.is_shared()
+        self.delta().is_some() && !self.is_shared()
+    }
+
+    /// The delta, unless it is empty.
+    fn delta(&self) -> Option<&Map> {
+        self.maps().1.filter(|delta| !delta.is_empty())
     }
 
     /// The record of a key.
     pub fn get(&self, key: &[u8]) -> Option<&Record> {
-        let newer = self.delta.as_ref().and_then(|delta| delta.get(key));
+        let newer = self.extras.as_ref().and_then(|extras| extras.delta.get(key));
         newer.or_else(|| self.map.get(key))
     }
 
@@ -62,9 +87,14 @@ impl Base {
             && version <= self.get(key).map_or(floor, Record::version)
     }
 
-    /// The map, and the delta if there is one.
+    /// The map, and the delta if there may be one.
     pub fn maps(&self) -> (&Map, Option<&Map>) {
-        (&self.map, self.delta.as_deref())
+        (&self.map, self.extras.as_ref().map(|extras| &extras.delta))
+    }
+
+    /// The record of every key, by position.
+    pub fn layers(&self) -> Layers<'_> {
+        Layers::new(&self.map, self.delta())
     }
 
     /// True if the map is shared: a write goes into the delta.
@@ -74,12 +104,12 @@ impl Base {
 
     /// The map, if it has all records and is not shared. The caller may change only addresses.
     pub fn unshared_map(&mut self) -> Option<&mut Map> {
-        (self.delta.is_none() && !self.is_shared()).then_some(&mut self.map)
+        (self.delta().is_none() && !self.is_shared()).then_some(&mut self.map)
     }
 
     /// The record of every key.
     pub fn iter(&self) -> impl Iterator<Item = &Record> {
-        let delta = self.delta.as_deref();
+        let delta = self.delta();
         // The key of a stub costs another cache miss, so it is read only for a delta.
         let is_replaced = move |it: &Record| delta.is_some_and(|delta| delta.contains(it.key()));
         let kept = self.map.iter().filter(move |record| !is_replaced(record));
@@ -89,12 +119,12 @@ impl Base {
     /// The records that nobody else shares with this slot, and those of the delta.
     pub fn into_records(self) -> impl Iterator<Item = Record> {
         let own = Some(self.map).filter(|map| !map.is_shared());
-        own.into_iter().chain(self.delta.map(|delta| *delta)).flat_map(Map::into_records)
+        own.into_iter().chain(self.extras.map(|extras| extras.delta)).flat_map(Map::into_records)
     }
 
     /// A share of the map as it is now, and the delta.
     pub fn parts(&self) -> (Map, impl Iterator<Item = &Record>) {
-        (self.map.clone(), self.delta.iter().flat_map(|delta| delta.iter()))
+        (self.map.clone(), self.delta().into_iter().flat_map(Map::iter))
     }
 
     /// All records as one map, which stays as it is while it is shared.
@@ -113,28 +143,32 @@ impl Base {
         }
         self.keys += key_count(Some(&record));
         self.version_max = self.version_max.max(record.version());
-        let put = if self.delta.is_none() { self.map.put_in_place(record) } else { Err(record) };
-        let replaced = put.unwrap_or_else(|record| self.put_beside_snapshot(record, freed));
+        let put = if self.extras.is_none() { self.map.put_in_place(record) } else { Err(record) };
+        let replaced = put.unwrap_or_else(|record| self.put_slowly(record, freed));
         self.keys -= key_count(replaced.as_ref());
         replaced
     }
 
-    /// Puts a record into a base that is shared, still has a delta, or has no table yet.
+    /// Puts a record into a base that is shared, has extras, or has no table yet.
     #[inline(never)]
-    fn put_beside_snapshot(&mut self, record: Record, freed: &mut Vec<Record>) -> Option<Record> {
-        if allocations::is_checked() && self.delta.is_none() {
+    fn put_slowly(&mut self, record: Record, freed: &mut Vec<Record>) -> Option<Record> {
+        if allocations::is_checked() && self.delta().is_none() {
             allocations::admit(LEAST_TABLE_BYTES);
         }
         // Not shared, or no longer: a snapshot that held the map has been written. The slot's write
         // lock keeps new shares away, so the count cannot rise under us.
         if !self.is_shared() {
             self.fold(freed);
-            return self.map.put(record);
+            return match &mut self.extras {
+                Some(extras) => extras.map_bounds.put(&mut self.map, record),
+                None => self.map.put(record),
+            };
         }
         // A snapshot shares the map: it must not see this write. The delta's record is the key's
         // present one; the map's only if the delta has none.
         let shared = self.map.get(record.key()).cloned();
-        self.delta.get_or_insert_default().put(record).or(shared)
+        let Extras { delta, delta_bounds, .. } = &mut **self.extras.get_or_insert_default();
+        delta_bounds.put(delta, record).or(shared)
     }
 
     /// Takes the record of a key out, to be changed and put in again under the same lock. Nobody
@@ -143,7 +177,7 @@ impl Base {
         if !self.is_shared() {
             return self.remove(key, freed);
         }
-        let newer = self.delta.as_mut().and_then(|delta| delta.remove(key));
+        let newer = self.extras.as_mut().and_then(|extras| extras.delta.remove(key));
         let shared = self.map.get(key);
         if newer.is_some() {
             // The map's older record is the present one again, until the next `put`.
@@ -154,7 +188,7 @@ impl Base {
 
     /// Removes the record of a key. A shared map is copied for it.
     pub fn remove(&mut self, key: &[u8], freed: &mut Vec<Record>) -> Option<Record> {
-        if allocations::is_checked() && (self.is_shared() || self.delta.is_some()) {
+        if allocations::is_checked() && (self.is_shared() || self.delta().is_some()) {
             self.admit_table();
         }
         self.fold(freed);
@@ -165,10 +199,41 @@ impl Base {
 
     /// Moves the delta into the map; the records that it replaces go to `freed`.
     pub fn fold(&mut self, freed: &mut Vec<Record>) {
-        if let Some(delta) = self.delta.take() {
+        let Some(extras) = &mut self.extras else { return };
+        let delta = mem::take(&mut extras.delta);
+        extras.delta_bounds = ExpiryBounds::default();
+        if !delta.is_empty() {
             delta.prefetch();
-            freed.extend(delta.into_records().filter_map(|record| self.map.put(record)));
+            let put = |record| extras.map_bounds.put(&mut self.map, record);
+            freed.extend(delta.into_records().filter_map(put));
         }
+        self.extras.take_if(|extras| !extras.map_bounds.has_tree());
+    }
+
+    /// Takes a step of [`ExpiryBounds::search_block`] in one map. `visit` gets only the present
+    /// records.
+    pub fn search_block(
+        &mut self,
+        layer: Layer,
+        time: UnixTime,
+        visit: &mut dyn FnMut(&Record) -> u64,
+    ) -> bool {
+        let Extras { delta, map_bounds, delta_bounds } = &mut **self.extras.get_or_insert_default();
+        match layer {
+            Layer::Map => map_bounds.search_block(&self.map, time, |record| {
+                // The fold will lower the bound for the record that replaces this one.
+                let is_replaced = !delta.is_empty() && delta.contains(record.key());
+                if is_replaced { NEVER } else { visit(record) }
+            }),
+            Layer::Delta => delta_bounds.search_block(delta, time, visit),
+        }
+    }
+
+    /// A lower bound on its expiries, as far as [`Base::search_block`] has found one.
+    pub fn expiry_bound(&self) -> u64 {
+        self.extras.as_deref().map_or(0, |Extras { delta, map_bounds, delta_bounds }| {
+            map_bounds.earliest(&self.map).min(delta_bounds.earliest(delta))
+        })
     }
 
     /// Admits a new table for the map. The size of each record includes its share of the table.
@@ -177,7 +242,7 @@ impl Base {
     }
 
     pub fn is_empty(&self) -> bool {
-        self.map.is_empty() && self.delta.is_none()
+        self.map.is_empty() && self.delta().is_none()
     }
 }
 
@@ -188,14 +253,15 @@ impl From<Map> for Base {
             keys += key_count(Some(record));
             version_max = version_max.max(record.version());
         }
-        Base { map, delta: None, keys, version_max }
+        Base { map, extras: None, keys, version_max }
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use std::collections::BTreeMap;
+    use std::collections::{BTreeMap, BTreeSet};
 
+    use nodesync_base::rng::Rng;
     use proptest::prelude::*;
 
     use super::*;
@@ -241,10 +307,63 @@ mod tests {
         drop(shared);
 
         assert!(base.put(record(0, 5), &mut freed).is_some());
-        assert!(base.delta.is_none());
+        assert!(base.extras.is_none());
         let new = BTreeMap::from([(0, 5), (3, 3), (9, 4)]);
         assert_eq!(versions(base.map.iter()), (1..9).map(|key| (key, 1)).chain(new).collect());
         assert_eq!(versions(freed.iter()), BTreeMap::from([(3, 1)]));
+    }
+
+    /// The keys that a whole search finds expired at `time`.
+    fn search(base: &mut Base, time: UnixTime) -> BTreeSet<Vec<u8>> {
+        let mut found = BTreeSet::new();
+        let mut visit = |record: &Record| {
+            let expiry = record.first_deadline().map_or(NEVER, |it| it.0);
+            found.extend((expiry < time.0).then(|| record.key().to_vec()));
+            expiry
+        };
+        for layer in [Layer::Map, Layer::Delta] {
+            while base.search_block(layer, time, &mut visit) {}
+        }
+        found
+    }
+
+    #[test]
+    fn a_search_by_blocks_misses_no_expired_record_while_the_tables_change() {
+        let (mut rng, mut base, mut freed) = (Rng::new(5), Base::default(), Vec::new());
+        let (mut keys, mut shares) = (Vec::new(), Vec::new());
+        for now in 1..30_000_u64 {
+            // A table that is nearly full and then less than half full is rehashed in place.
+            let wanted = [447, 210, 210, 20][now as usize / 1_500 % 4];
+            if keys.len() < wanted {
+                keys.push(now.to_le_bytes());
+            }
+            let at = rng.below(keys.len() as u64) as usize;
+            let expiry = rng.chance(3, 4).then(|| UnixTime(now + rng.below(3_000)));
+            for key in [keys[at], keys[keys.len() - 1]] {
+                if rng.chance(1, 4) {
+                    base.take(&key, &mut freed);
+                }
+                base.put(Record::expiring(Version(now), &key, Some(b"v"), expiry), &mut freed);
+            }
+            if keys.len() >= wanted && shares.is_empty() {
+                for _ in 0..if keys.len() > wanted { 2 } else { 1 } {
+                    base.remove(&keys.remove(0), &mut freed);
+                }
+            }
+            match now % 400 {
+                0 => shares.push(base.share(&mut freed)),
+                100 => shares.clear(),
+                _ => {}
+            }
+            if now % 10 == 0 {
+                let expired = base.iter().filter(|it| it.deadline().is_some_and(|it| it.0 < now));
+                let expired = BTreeSet::from_iter(expired.map(|it| it.key().to_vec()));
+                assert_eq!(search(&mut base, UnixTime(now)), expired, "at {now}");
+                let earliest = base.iter().filter_map(Record::deadline).min();
+                assert!(earliest.is_none_or(|it| base.expiry_bound() <= it.0));
+                assert!(!expired.is_empty() || base.expiry_bound() >= now);
+            }
+        }
     }
 
     #[derive(Clone, Debug)]
@@ -312,6 +431,9 @@ mod tests {
                 prop_assert_eq!(&seen, &plain);
                 prop_assert_eq!(&versions(base.iter()), &plain);
                 prop_assert_eq!(base.iter().count(), plain.len());
+                let by_position = Vec::from_iter(base.layers().starting_anywhere(version));
+                prop_assert_eq!(by_position.len(), plain.len());
+                prop_assert_eq!(&versions(by_position.into_iter()), &plain);
                 let keys = base.iter().filter(|record| record.has_value()).count();
                 prop_assert_eq!(base.keys(), keys as u64);
                 for (map, then) in &shared {

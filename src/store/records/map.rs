@@ -4,6 +4,7 @@
 
 use std::hash::BuildHasher;
 use std::hint::black_box;
+use std::ops::Range;
 use std::{mem, ptr};
 
 use hashbrown::HashTable;
@@ -98,10 +99,9 @@ impl Map {
         self.0.iter().flat_map(|table| table.records.iter()).inspect(|_| steps::count(1))
     }
 
-    /// Reads every record once, to bring it into the cache. Work that compares or changes records
-    /// waits for memory one record after the other; in this loop the waits overlap.
+    /// Brings every record into the cache.
     pub fn prefetch(&self) {
-        black_box(self.iter().map(Record::touch).fold(0, usize::wrapping_add));
+        prefetch(self.iter());
     }
 
     pub fn into_records(self) -> impl Iterator<Item = Record> {
@@ -130,6 +130,19 @@ impl Map {
     /// The number of places in its table.
     pub fn buckets(&self) -> usize {
         self.0.as_ref().map_or(0, |table| table.records.num_buckets())
+    }
+
+    /// The place of a key's record in its table.
+    pub fn bucket_of(&self, key: &[u8]) -> Option<usize> {
+        let Table { records, hash } = self.0.as_deref()?;
+        records.find_bucket_index(hash.hash_one(key), |held| held.key() == key)
+    }
+
+    /// The records at these places, each with its place.
+    pub fn in_buckets(&self, buckets: Range<usize>) -> impl Iterator<Item = (usize, &Record)> {
+        let buckets = buckets.start..buckets.end.min(self.buckets());
+        let at = move |bucket| Some((bucket, self.0.as_ref()?.records.get_bucket(bucket)?));
+        buckets.filter_map(at).inspect(|_| steps::count(1))
     }
 
     /// The record at a place of a table that is not shared. It must keep its key.
@@ -168,6 +181,12 @@ impl Map {
         }
         Arc::make_mut(self.0.get_or_insert_default())
     }
+}
+
+/// Reads each record once, to bring it into the cache. Work that compares or changes records waits
+/// for memory one record after the other; in this loop the waits overlap.
+pub(crate) fn prefetch<'a>(records: impl Iterator<Item = &'a Record>) {
+    black_box(records.map(Record::touch).fold(0, usize::wrapping_add));
 }
 
 impl FromIterator<Record> for Map {

@@ -6,6 +6,7 @@
 //! |---|---|
 //! | `slot`, `slots`, `by_slot`, `occupied` | the slots, and the order of their locks |
 //! | `base`, `map`, `entropy` | the records that the log has applied |
+//! | `layers`, `expiry_bounds` | a large slot in parts: by position, and by expiry |
 //! | `overlay`, `overlay_count` | eventual writes that the log has not applied yet |
 //! | `stage` | the writes of a running transaction |
 //! | `view` | the records as a reader finds them |
@@ -15,8 +16,10 @@
 pub mod base;
 pub mod by_slot;
 pub mod entropy;
+pub mod expiry_bounds;
 pub mod garbage;
 pub mod key_order;
+pub mod layers;
 pub mod loaded_values;
 pub mod map;
 mod occupied;

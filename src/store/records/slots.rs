@@ -242,9 +242,7 @@ impl Slots {
             return;
         }
         let slot = self[place].read();
-        let left_out = slot.base.maps().0.len().saturating_sub(SAMPLED_MAX);
-        let first = random as usize % (left_out + 1);
-        slot.base.iter().skip(first).take(SAMPLED_MAX).for_each(visit);
+        slot.base.layers().starting_anywhere(random).take(SAMPLED_MAX).for_each(visit);
     }
 
     /// Folds the deltas that a snapshot has left. Otherwise a slot that is not written again would

@@ -4,24 +4,28 @@
 //! leader needs no order and no hurry: a key is gone when its deadline has passed, and its record
 //! only takes memory until it is removed. So each slot has a bound below its earliest deadline, and
 //! only slots whose bounds have passed are searched. A hash is due when one of its fields is.
+//! One hash tag may put all keys into one slot, so a large slot has finer bounds of its own
+//! (`records/expiry_bounds.rs`).
 //!
 //! Bounds are a node's own and may be too low, never too high: a write lowers them, a search that
 //! finds nothing due raises them.
 
 use std::fmt;
 use std::mem;
-use std::sync::atomic::{AtomicU64, Ordering, fence};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering, fence};
 
 use nodesync_base::types::{Key, Record, UnixTime};
 
 use crate::groups::SharedLocks;
 use crate::read::prefetch::{GROUP, prefetch_whole_slots};
+use crate::records::base::Layer;
 use crate::records::by_slot::BySlot;
+use crate::records::expiry_bounds::NEVER;
 use crate::records::slot::{Maps, SLOTS, slot_of, slots_of};
 use crate::records::slots::{SlotLock, Slots};
 
-/// No record has a deadline.
-const NEVER: u64 = u64::MAX;
+/// A slot with more records is searched by blocks. Its writes then have to lower their bounds.
+const SMALL_SLOT_RECORDS_MAX: usize = 1 << 10;
 
 /// The bounds of a store. Their accesses are relaxed, because a bound that is too low only costs a
 /// search, and [`Due::search`] says why none is too high.
@@ -32,12 +36,18 @@ pub struct Due {
     earliest: AtomicU64,
     /// Counts the beginnings and the ends of searches, so it is odd during one.
     searches: AtomicU64,
+    small_slot_records_max: AtomicUsize,
 }
 
 impl Default for Due {
     fn default() -> Due {
         let slots = BySlot::new(|| (0..SLOTS).map(|_| AtomicU64::new(NEVER)).collect());
-        Due { slots, earliest: AtomicU64::new(NEVER), searches: AtomicU64::new(0) }
+        Due {
+            slots,
+            earliest: AtomicU64::new(NEVER),
+            searches: AtomicU64::new(0),
+            small_slot_records_max: AtomicUsize::new(SMALL_SLOT_RECORDS_MAX),
+        }
     }
 }
 
@@ -93,6 +103,11 @@ impl Due {
         }
     }
 
+    /// Lets each slot count as large, so that the few keys of a simulated node get fine bounds.
+    pub fn search_by_blocks(&self) {
+        self.small_slot_records_max.store(0, Ordering::Relaxed);
+    }
+
     /// No key has an earlier deadline; `None` if no key has one.
     pub fn earliest(&self) -> Option<UnixTime> {
         let earliest = self.earliest.load(Ordering::Relaxed);
@@ -101,7 +116,7 @@ impl Due {
 
     /// Keys whose deadlines lie before `time`. Searches slots from `cursor` on, which moves, and
     /// ends when it has found `keys_max` keys or visited `records_max` records, or at the end of a
-    /// slot beyond that. Only one thread may search at a time.
+    /// small slot or a block beyond that. Only one thread may search at a time.
     pub fn search(
         &self,
         slots: &Slots,
@@ -115,8 +130,9 @@ impl Due {
         // Reset the bounds before reading the maps: a record that this search misses was put in
         // later, and its writer then lowers the bounds again.
         self.earliest.store(NEVER, Ordering::Relaxed);
-        let mut keys = Vec::new();
-        let mut visited = 0;
+        let small_max = self.small_slot_records_max.load(Ordering::Relaxed);
+        let mut search =
+            Search { locks, time, keys_max, records_max, keys: Vec::new(), visited: 0 };
         let mut earliest = NEVER;
         let mut is_any_left = false;
         // The cursor counts the slots of the databases that have had deadlines.
@@ -140,12 +156,12 @@ impl Due {
         for (number, &at) in due.iter().enumerate() {
             let (slot, bound) = place(at);
             let mut next = bound.load(Ordering::Relaxed);
-            if keys.len() < keys_max && visited < records_max {
+            if !search.is_over() {
                 if number % GROUP == 0 {
                     prefetch_whole_slots(due[number..].iter().map(|at| place(*at).0));
                 }
                 bound.store(NEVER, Ordering::Relaxed);
-                next = search_slot(slot, locks, time, (&mut keys, keys_max), &mut visited);
+                next = search.visit_slot(slot, small_max);
                 bound.fetch_min(next, Ordering::Relaxed);
             } else if !mem::replace(&mut is_any_left, true) {
                 // The first slot that is left for the next search.
@@ -155,36 +171,64 @@ impl Due {
         }
         self.earliest.fetch_min(earliest, Ordering::Relaxed);
         self.searches.fetch_add(1, Ordering::Release);
-        keys
+        search.keys
     }
 }
 
-/// Searches one slot; returns its earliest deadline, due ones included, because their records
-/// stay until the log removes them.
-fn search_slot(
-    slot: &SlotLock,
-    locks: &SharedLocks,
+/// A search under way.
+struct Search<'a> {
+    locks: &'a SharedLocks,
     time: UnixTime,
-    (keys, keys_max): (&mut Vec<Key>, usize),
-    visited: &mut usize,
-) -> u64 {
-    // Share the map, as KEYS does, so that no writer waits while a large slot is searched.
-    let (base, delta): (_, Vec<Record>) = {
-        let slot = slot.read();
-        let (base, delta) = slot.base.parts();
-        (base, delta.cloned().collect())
-    };
-    *visited += base.len() + delta.len();
-    let mut earliest = NEVER;
-    // A record of the base that the delta replaces may be among them. The log removes only
-    // records whose own deadlines have passed.
-    for record in base.iter().chain(&delta) {
-        let Some(deadline) = record.first_deadline() else { continue };
-        earliest = earliest.min(deadline.0);
-        // The log would skip a locked key, and the leader would propose it again at once.
-        if deadline < time && keys.len() < keys_max && !locks.is_locked(record.key()) {
-            keys.push(record.share_key());
-        }
+    keys_max: usize,
+    records_max: usize,
+    keys: Vec<Key>,
+    visited: usize,
+}
+
+impl Search<'_> {
+    fn is_over(&self) -> bool {
+        self.keys.len() >= self.keys_max || self.visited >= self.records_max
     }
-    earliest
+
+    /// Searches one slot. Returns a bound on its deadlines, due ones included, because their
+    /// records stay until the log removes them.
+    fn visit_slot(&mut self, lock: &SlotLock, small_max: usize) -> u64 {
+        let first = self.keys.len();
+        let slot = lock.read();
+        let (map, delta) = slot.base.maps();
+        if map.len() + delta.map_or(0, |delta| delta.len()) <= small_max {
+            let earliest = slot.base.iter().map(|record| self.visit(record)).min();
+            drop(slot);
+            self.keep_removable(first);
+            return earliest.unwrap_or(NEVER);
+        }
+        drop(slot);
+        for layer in [Layer::Map, Layer::Delta] {
+            let mut has_blocks = true;
+            while has_blocks && !self.is_over() {
+                let (first, time) = (self.keys.len(), self.time);
+                // Lock the slot for one block at a time, so that its clients hardly wait.
+                has_blocks = lock.write().base.search_block(layer, time, &mut |it| self.visit(it));
+                self.keep_removable(first);
+            }
+        }
+        lock.read().base.expiry_bound()
+    }
+
+    /// Takes the key of a record that is due. Returns the record's first deadline.
+    fn visit(&mut self, record: &Record) -> u64 {
+        self.visited += 1;
+        let Some(deadline) = record.first_deadline() else { return NEVER };
+        if deadline < self.time {
+            self.keys.push(record.share_key());
+        }
+        deadline.0
+    }
+
+    /// Of the keys from `first` on, drops the locked ones and those beyond the limit. The log would
+    /// skip a locked key, and the leader would propose it again at once.
+    fn keep_removable(&mut self, first: usize) {
+        self.keys.extract_if(first.., |key| self.locks.is_locked(key)).for_each(drop);
+        self.keys.truncate(self.keys_max);
+    }
 }

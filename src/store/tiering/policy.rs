@@ -261,7 +261,7 @@ impl ResidencyPolicy {
         writer.adopt(stubs);
         self.settled = mem::replace(&mut self.written, version);
         self.exhausted_at = None;
-        self.is_lap_stale = self.hand.slot > 0;
+        self.is_lap_stale = !self.hand.is_at_start();
     }
 
     /// True if no further entry should be applied before steps and snapshots have freed memory.

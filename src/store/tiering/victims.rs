@@ -3,7 +3,7 @@
 //!
 //! Each value has a *coldness*. The hand demotes the values from a cutoff on, and counts the bytes
 //! of each coldness. These counts give the cutoff for the next lap: the coldest quarter. All
-//! victims of a slot leave together, so the order of its map decides nothing.
+//! victims of a visit leave together, so the order of a small slot's map decides nothing.
 
 use std::mem;
 use std::sync::atomic::Ordering::Relaxed;
@@ -15,6 +15,7 @@ use nodesync_base::values::{Demotion, StoredPages};
 use super::promotion::is_queue;
 use crate::Store;
 use crate::accounting::residency::movable_bytes_of;
+use crate::records::map::prefetch;
 use crate::records::slot::{SLOTS, slots_of};
 use crate::writer::Writer;
 
@@ -42,6 +43,9 @@ const VICTIMS_PART: u64 = 4;
 
 /// After this many laps in a row without a victim, the next one spares no value and no page.
 const PATIENT_LAPS: u32 = 2;
+
+/// The most positions of a slot in one visit. One hash tag may hold all keys, and entries wait.
+const VISITED_POSITIONS_MAX: usize = 4 << 10;
 
 /// The facts on which a step of the hand depends.
 pub(super) struct Search<'a> {
@@ -81,6 +85,8 @@ pub(super) struct LapEnd {
 pub(super) struct Hand {
     /// The next slot, counted through all databases.
     pub slot: usize,
+    /// The next position in that slot; 0 unless a visit has left a part of it.
+    position: usize,
     /// `None` in the first lap.
     cutoff: Option<usize>,
     lap: Lap,
@@ -122,19 +128,25 @@ fn demotable_bytes(store: &Store, record: &Record, pages: &dyn StoredPages) -> u
 }
 
 impl Hand {
-    /// Counts the records of the present slot, and demotes its victims if `wanted` bytes must
-    /// leave. Returns the number of its records.
+    /// True if it has visited nothing in this lap.
+    pub fn is_at_start(&self) -> bool {
+        (self.slot, self.position) == (0, 0)
+    }
+
+    /// Counts the next records of the present slot, and demotes their victims if `wanted` bytes
+    /// must leave. Returns the number of these records.
     pub fn visit(&mut self, writer: &mut Writer, search: &Search<'_>, wanted: u64) -> usize {
-        let mut records = Vec::new();
-        let mut count = 0;
+        let slot = writer.store.slots[self.slot].read();
+        let layers = slot.base.layers();
+        let end = self.position + VISITED_POSITIONS_MAX;
+        let part = Vec::from_iter(layers.range(self.position..end).map(|(_, record)| record));
+        self.position = if end < layers.positions() { end } else { 0 };
         // Most records are stubs that no command has touched for long.
-        writer.store.slots[self.slot].read().base.maps().0.prefetch();
-        writer.store.slots.visit(self.slot, &mut |record| {
-            count += 1;
-            if record.may_go_cold() && !record.is_stub() {
-                records.push(record.clone());
-            }
-        });
+        prefetch(part.iter().copied());
+        let count = part.len();
+        let resident = part.into_iter().filter(|record| record.may_go_cold() && !record.is_stub());
+        let records = Vec::from_iter(resident.cloned());
+        drop(slot);
         // Not under the slot's lock: a large collection has many branches.
         for record in records {
             self.judge(writer, search, &record, wanted);
@@ -195,8 +207,12 @@ impl Hand {
         writer.store.tiering.demotions.fetch_add(freed.min(1), Relaxed);
     }
 
-    /// Moves on to the next slot, past empty ones. True if that begins a new lap.
+    /// Moves on to the next slot, past empty ones, unless a part of this one is left. True if that
+    /// begins a new lap.
     pub fn advance(&mut self, store: &Store) -> bool {
+        if self.position > 0 {
+            return false;
+        }
         self.slot += 1;
         // With a few large keys, empty slots would take most of the time of a lap.
         if !self.slot.is_multiple_of(SLOTS) {

@@ -99,7 +99,7 @@ impl Checkpoints {
         raft: &Raft,
         peers: &Peers,
     ) -> Option<Purge> {
-        let purge = self.purge(raft)?;
+        let purge = self.purge(raft, floor.purged_at_once(facts.budget))?;
         let latest = self.settled_floor(raft.term(), facts.applied);
         let mut is_urgent =
             || latest.is_some_and(|latest| floor.must_pass(latest, facts.budget, eventual, peers));
@@ -153,13 +153,14 @@ impl Checkpoints {
     }
 
     /// The kind of purge that the feature level allows; `None` while that is undecided.
-    fn purge(&self, raft: &Raft) -> Option<Purge> {
+    fn purge(&self, raft: &Raft, count: u32) -> Option<Purge> {
         if !raft.members().level().rules().has_deletion_history {
             return Some(Purge::Unbounded);
         }
         // A new leader may not know yet that the level is committed. It waits, because an unbounded
         // purge after a bounded one would drop tombstones that must stay or enter the history.
-        raft.level().rules().has_deletion_history.then_some(Purge::Bounded(self.purged_max))
+        let purge = Purge::Bounded(count.min(self.purged_max));
+        raft.level().rules().has_deletion_history.then_some(purge)
     }
 
     /// At each heartbeat: compares this node's digest with those of its peers.

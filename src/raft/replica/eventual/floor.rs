@@ -35,6 +35,12 @@ const LIMIT_PART: u64 = 16;
 /// Tombstones of this many bytes are not worth a checkpoint of their own.
 const NEGLIGIBLE_BYTES: u64 = 64 << 10;
 
+/// A checkpoint may purge this many tombstones, which takes the store some ten milliseconds, …
+const PURGED_MIN: u32 = 8 << 10;
+
+/// … or one for this many bytes of all tombstones: about a hundredth of them.
+const BYTES_PER_PURGED: u64 = 12 << 10;
+
 /// The reply timeouts after which a member that cannot follow the log counts as absent. It has
 /// spread its writes by then, but cannot learn that they have drained, so its claim would hold the
 /// floor for ever.
@@ -175,6 +181,15 @@ impl Floor {
         self.tombstones.bytes > budget
     }
 
+    /// The number of tombstones that the next checkpoint should purge. Later entries wait for it,
+    /// so it takes few. The number rises with the tombstones, to keep up with fast deletions.
+    pub(super) fn purged_at_once(&self, budget: u64) -> u32 {
+        if self.exceeds(budget) {
+            return u32::MAX;
+        }
+        u32::try_from(self.tombstones.bytes / BYTES_PER_PURGED).unwrap_or(u32::MAX).max(PURGED_MIN)
+    }
+
     /// True if a checkpoint would free memory that is worth waking an idle log for.
     pub(super) fn can_free_tombstones(&self, raft: &Raft, peers: &Peers) -> bool {
         self.is_worth_purging && self.absent_members(raft, peers).is_empty()
@@ -290,6 +305,18 @@ fn possible_holders(raft: &Raft, peers: &Peers) -> impl Iterator<Item = NodeId> 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_purge_is_short_unless_tombstones_pile_up_or_lack_memory() {
+        let purged = |megabytes: u64, budget_megabytes: u64| {
+            let mut floor = Floor::default();
+            floor.measured(TombstoneMemory { bytes: megabytes << 20, ..Default::default() });
+            floor.purged_at_once(budget_megabytes << 20)
+        };
+        assert_eq!([purged(1, 999), purged(96, 999)], [PURGED_MIN; 2]);
+        assert_eq!(purged(768, 999), 8 * PURGED_MIN);
+        assert_eq!(purged(2, 1), u32::MAX);
+    }
 
     #[test]
     fn a_purge_that_wakes_an_idle_log_goes_on_until_no_tombstone_is_left() {
