@@ -82,7 +82,7 @@ impl ClientError {
     /// `docs/reference/troubleshooting.md`.
     pub(super) fn from_reply(text: &str) -> ClientError {
         let (kind, rest) = text.split_once(' ').unwrap_or((text, ""));
-        if rest == "max number of clients reached" {
+        if rest.starts_with("max number of clients reached") {
             return ClientError::Unavailable(text.into());
         }
         match kind {

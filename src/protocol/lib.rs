@@ -110,6 +110,7 @@ pub use script_calls::job::{Job, JobEnd, JobHandle, JobPredecessor, ReadConsiste
 pub use script_calls::values::{result_bytes, script_reply};
 pub use server::access::{AccessControl, DenialReason};
 pub use server::audit::{AuditEvent, AuditKind, AuditLog, AuditedClient};
+pub use server::client_slots::{ClientSlot, ClientSlots, MAX_CLIENTS_REACHED, SlotRefusal};
 pub use server::event_classes::EventClasses;
 pub use server::info::{
     AwaitedFounders, Limits, Password, PurgeRequest, REDIS_VERSION, ServerInfo,

@@ -6,7 +6,8 @@
 //! `costs` compares the counts with what each command states. `--nocapture` prints them.
 //!
 //! Left out: a fake plays the node, so of INFO, CLIENT LIST, PUBLISH and other requests to the
-//! node only the request is counted. Its clock stands still, so nothing expires.
+//! node only the request is counted, except in `clients`.
+//! Its clock stands still, so nothing expires.
 
 // Only a build with debug assertions counts steps.
 #![cfg(debug_assertions)]
@@ -15,6 +16,7 @@ mod allocations;
 #[path = "../common/allocator.rs"]
 mod allocator;
 mod bench;
+mod clients;
 mod costs;
 #[expect(dead_code, reason = "the tests of the protocols use all of it")]
 #[path = "../protocol/driven.rs"]

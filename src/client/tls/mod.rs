@@ -96,6 +96,12 @@ impl Tls {
         self.0.is_handshaking()
     }
 
+    /// True once the other end's whole hello has arrived.
+    #[doc(hidden)] // For the node.
+    pub fn has_hello(&self) -> bool {
+        self.0.protocol_version().is_some()
+    }
+
     /// Encrypts `bytes` and appends the records to `out`, for a caller that writes to the socket
     /// itself.
     ///

@@ -1,11 +1,11 @@
 //! The commands by which one client acts on others: CLIENT KILL, CLIENT UNPAUSE and CLIENT UNBLOCK,
-//! with the filters and flags of CLIENT LIST. Also the `timeout` that closes idle clients.
+//! with the filters and flags of CLIENT LIST.
 //!
 //! Another thread serves the target client, so these functions only set a flag and wake that
 //! thread. `evict` closes a client in that way, whatever the reason.
 
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::Duration;
 
 use nodesync_protocol::{ClientCondition, ClientFilter, ClientKind, Profile, UnblockMode};
 
@@ -17,6 +17,55 @@ impl ConnectedClient {
         let mut blocked = self.blocked.lock();
         if *blocked == Blocked::No {
             *blocked = Blocked::Yes;
+            self.count_blocked(true, self.is_paused.load(Ordering::Relaxed));
+        }
+    }
+
+    /// Marks the client as not blocked.
+    pub fn end_block(&self) {
+        let mut blocked = self.blocked.lock();
+        if *blocked != Blocked::No {
+            *blocked = Blocked::No;
+            self.count_blocked(false, self.is_paused.load(Ordering::Relaxed));
+        }
+    }
+
+    /// The mode in which CLIENT UNBLOCK has ended the client's wait, if it has.
+    pub fn unblocked(&self) -> Option<UnblockMode> {
+        match *self.blocked.lock() {
+            Blocked::Ended(how) => Some(how),
+            Blocked::No | Blocked::Yes => None,
+        }
+    }
+
+    /// Sets whether CLIENT PAUSE holds the client back.
+    #[inline]
+    pub fn set_paused(&self, is_paused: bool) {
+        // Each run of commands comes here, and the value is nearly always the same.
+        if self.is_paused.load(Ordering::Relaxed) != is_paused {
+            self.change_paused(is_paused);
+        }
+    }
+
+    #[cold]
+    fn change_paused(&self, is_paused: bool) {
+        let blocked = self.blocked.lock();
+        self.is_paused.store(is_paused, Ordering::Relaxed);
+        self.count_blocked(is_paused, *blocked != Blocked::No);
+        let mut paused = self.tally.paused.lock();
+        if is_paused {
+            paused.insert(self.id);
+        } else {
+            paused.remove(&self.id);
+        }
+    }
+
+    /// Counts the beginning or the end of a block or a pause. A client with both counts once.
+    fn count_blocked(&self, begins: bool, has_other_wait: bool) {
+        match (has_other_wait, begins) {
+            (true, _) => {}
+            (false, true) => _ = self.tally.blocked.fetch_add(1, Ordering::Relaxed),
+            (false, false) => _ = self.tally.blocked.fetch_sub(1, Ordering::Relaxed),
         }
     }
 
@@ -70,7 +119,7 @@ impl ConnectedClient {
     }
 
     /// True if this client matches `filter`, which the client `asking` has sent.
-    pub fn matches(&self, filter: &ClientFilter, asking: &ConnectedClient) -> bool {
+    fn matches(&self, filter: &ClientFilter, asking: &ConnectedClient) -> bool {
         let (active, profile) = self.latest();
         let passes = |test: &ClientCondition| match test {
             ClientCondition::Id(ids) => ids.binary_search(&self.id).is_ok(),
@@ -109,30 +158,37 @@ impl Clients {
     /// Ends CLIENT PAUSE, and wakes all clients that it holds back.
     pub fn unpause(&self) {
         self.pause.end();
-        let listed = self.list();
-        let paused = listed.iter().filter(|client| client.is_paused.load(Ordering::Relaxed));
-        paused.for_each(|client| client.wake());
+        let paused = self.tally.paused.lock().clone();
+        paused.into_iter().filter_map(|id| self.get(id)).for_each(|client| client.wake());
     }
 
-    /// Closes the clients that have sent no command for longer than `timeout`. Clients that wait
-    /// for a reply, subscribe to channels or run MONITOR may stay silent.
-    pub fn close_idle(&self, timeout: Duration) {
-        for client in self.list() {
-            let (active, profile) = client.latest();
-            let is_waiting = !client.rests.load(Ordering::Relaxed) || profile.topics != [0; 4];
-            if !is_waiting && active.elapsed() > timeout {
-                client.evict();
-            }
-        }
+    /// The clients that match `filter`, which the client `asking` has sent, by id.
+    pub fn find(
+        &self,
+        filter: &ClientFilter,
+        asking: &ConnectedClient,
+    ) -> Vec<Arc<ConnectedClient>> {
+        let ids = filter.tests.iter().find_map(|test| match test {
+            (ClientCondition::Id(ids), true) => Some(ids),
+            _ => None,
+        });
+        let mut found = match ids {
+            Some(ids) => ids.iter().filter_map(|id| self.get(*id)).collect(),
+            None => self.list(),
+        };
+        // The ids are sorted, and may repeat.
+        found.dedup_by_key(|client| client.id);
+        found.retain(|client| client.matches(filter, asking));
+        found
     }
 
     /// CLIENT KILL: closes the clients that match, and returns their number. `own` is the caller.
     /// If it matches, it gets its reply before it is closed.
     pub fn kill(&self, own: &ConnectedClient, victims: &ClientFilter) -> i64 {
         let mut killed = 0;
-        for client in self.list() {
+        for client in self.find(victims, own) {
             let is_own = client.id == own.id;
-            if client.is_evicted() || !client.matches(victims, own) {
+            if client.is_evicted() {
                 continue;
             }
             killed += 1;

@@ -14,7 +14,7 @@ use crate::config::{Config, PeerAddress};
 use crate::process::{address_space, tiering};
 
 /// Connections that are served beyond `maxclients`. Only the first byte tells a peer from a client,
-/// so the node must accept first. A refused client must also be able to read the reason.
+/// and only the login shows an operator, so the node must accept first.
 pub const RESERVED: usize = 64;
 
 /// Descriptors for the files of the node itself: the directory's locks, the current segment and the
@@ -34,7 +34,7 @@ const PER_LOOP: usize = 2;
 pub struct ConnectionLimits {
     /// The most clients at a time: `--maxclients`, or fewer if the system allows no more.
     pub clients: usize,
-    /// The most unauthenticated connections at a time. They count as clients.
+    /// The share of unauthenticated connections. Beyond it, silent ones are closed early.
     pub unauthenticated: usize,
     /// The most threads of the connection thread pool.
     pub threads: usize,
@@ -96,8 +96,8 @@ impl ConnectionLimits {
                  one client: raise it (ulimit -n)"
             ));
         }
-        // A quarter of the slots is more than the clients that are about to authenticate need at a
-        // time. On a small node, 16 slots also suffice for the handshakes of its peers.
+        // Only a crowd needs more than a quarter of the slots for its logins. On a small node, 16
+        // slots also suffice for the handshakes of its peers.
         let unauthenticated = (clients / 4).max(16);
         let limit = limit.filter(|_| clients < maxclients);
         Ok(ConnectionLimits {

@@ -283,7 +283,7 @@ impl Clients {
     /// heartbeat.
     pub fn end_overdue_turns(&self) {
         let received = |client: &Arc<ConnectedClient>| {
-            client.rests.load(Ordering::Relaxed).then(|| client.traffic.input())
+            client.rests.load(Ordering::Relaxed).then(|| client.received())
         };
         let is_near_eviction = self.is_near_eviction();
         self.read_turns.lock().end_overdue(Instant::now(), is_near_eviction, received);
@@ -587,7 +587,7 @@ mod tests {
             request.resize(READ_BYTES, b'v');
             let mut connection = received(&request);
             assert_eq!(charge.read_len_max(&mut connection), Some(READ_BYTES));
-            client.traffic.add_input(READ_BYTES);
+            client.add_received(READ_BYTES);
             client.rests.store(true, Ordering::Relaxed);
 
             std::thread::sleep(Duration::from_millis(20));

@@ -15,6 +15,7 @@ use nodesync_service::{Answer, Connection, Inbox, RequestHandle, RequestTag, Tic
 
 use super::counted::CountGuard;
 use super::memory::SharedReservation;
+use super::unauthenticated::UnauthenticatedGuard;
 use crate::threading::mailbox::{Mail, Mailbox};
 
 /// The mailboxes of a node's event loops. New connections go to the loops round-robin.
@@ -46,6 +47,8 @@ pub struct NewSocket {
     pub address: SocketAddr,
     /// Counts the connection as long as it is open.
     pub counted: CountGuard,
+    /// Set if the connection is registered as unauthenticated.
+    pub login_guard: Option<UnauthenticatedGuard>,
 }
 
 /// A client that moves from its own thread to an event loop, which can push messages at any time.
@@ -56,8 +59,6 @@ pub struct MovedClient {
     pub connection: Connection,
     /// The connection's memory, counted here until the loop has accounted for it.
     pub held: SharedReservation,
-    /// True if the limits on unauthenticated connections still apply to it.
-    pub is_unauthenticated: bool,
     /// The request that the client's old thread still waits for. The answer follows in
     /// [`LoopMail::relayed`].
     pub request: Option<RequestHandle>,

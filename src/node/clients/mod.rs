@@ -5,6 +5,7 @@
 //! |---|---|
 //! | `registry` | the table of clients, and the state of each |
 //! | `commands` | CLIENT KILL, CLIENT UNPAUSE and CLIENT UNBLOCK |
+//! | `idle` | the setting `timeout` |
 //! | `backup_stream` | the channel from a backup's encoder to its reader |
 //! | `cluster_backup` | the channel for a backup of all Raft groups |
 //! | `pause` | CLIENT PAUSE |
@@ -20,6 +21,7 @@
 //! | `descriptors` | how many connections the system allows |
 //! | `counted` | a guard that counts connections |
 //! | `unauthenticated` | connections that have not authenticated yet |
+//! | `silence` | how long those connections may be silent |
 //! | `lingering` | closing a connection so that its last reply arrives |
 //! | `traffic` | the bytes from and to clients |
 
@@ -30,6 +32,7 @@ mod commands;
 pub mod counted;
 pub mod descriptors;
 pub mod eviction;
+pub mod idle;
 mod large_values;
 pub mod lingering;
 pub mod mailbox;
@@ -39,6 +42,7 @@ pub mod pops;
 pub mod pushes;
 mod read_turns;
 pub mod registry;
-mod traffic;
+pub mod silence;
+pub mod traffic;
 pub mod unauthenticated;
 pub mod waits;

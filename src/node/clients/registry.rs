@@ -6,9 +6,10 @@
 //! [`ConnectedClient`], with the state that it publishes and a handle to whatever serves it: a
 //! thread of its own, an event loop, or a task of a front end outside of this crate.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Shutdown, SocketAddr, TcpStream};
+use std::ops::Bound;
 use std::os::fd::{AsFd, AsRawFd};
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
@@ -19,7 +20,8 @@ use std::time::Instant;
 
 use crossbeam_channel::Receiver;
 use nodesync_base::platform::sockets;
-use nodesync_protocol::{JobEnd, Profile, Reply, UnblockMode};
+use nodesync_base::values::steps;
+use nodesync_protocol::{ClientSlots, JobEnd, Profile, Reply, UnblockMode};
 use nodesync_service::{CancelToken, Inbox, SearchEnd};
 use nodesync_store::Store;
 use parking_lot::Mutex;
@@ -32,7 +34,7 @@ use super::memory::ClientMemory;
 use super::pause::Pause;
 use super::pushes::{PushResult, Pushes, SharedPush};
 use super::read_turns::ReadTurns;
-use super::traffic::{NetBytes, Traffic};
+use super::traffic::NodeTraffic;
 
 /// Stands for the address of a client of `--unixsocket`. No client of TCP has port 0.
 pub const UNIX_PEER: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 0);
@@ -55,11 +57,14 @@ pub struct Clients {
     /// The number of threads that serve HTTP.
     web_threads: Arc<AtomicUsize>,
     next_id: AtomicU64,
-    table: Mutex<ClientTable>,
+    table: Mutex<BTreeMap<u64, Arc<ConnectedClient>>>,
+    pub(super) tally: Arc<ClientTally>,
+    /// The counts for `maxclients` and `maxclients-per-user`.
+    pub slots: Arc<ClientSlots>,
+    /// The bytes from and to clients.
+    pub traffic: NodeTraffic,
     /// The number of clients accepted since the start.
     pub accepted: AtomicU64,
-    /// The number of clients refused since the start because there were too many.
-    pub refused: AtomicU64,
     /// The number of wrong passwords since the start.
     pub wrong_passwords: AtomicU64,
     /// The number of commands refused since the start because memory was full.
@@ -77,22 +82,16 @@ pub struct Clients {
     pub local_reads: AtomicU64,
 }
 
+/// The clients in certain states. Each client keeps its own part up to date, so that INFO and
+/// CLIENT UNPAUSE visit no other client.
 #[derive(Default)]
-struct ClientTable {
-    clients: BTreeMap<u64, Arc<ConnectedClient>>,
-    /// The bytes of the clients that have left.
-    left: NetBytes,
-    /// The bytes of all clients at the latest CONFIG RESETSTAT.
-    at_reset: NetBytes,
-}
-
-impl ClientTable {
-    /// The bytes of all clients since the start.
-    fn net_bytes(&self) -> NetBytes {
-        let mut sum = self.left;
-        self.clients.values().for_each(|client| client.traffic.add_to(&mut sum));
-        sum
-    }
+pub(super) struct ClientTally {
+    /// The number of clients that have neither left nor been evicted.
+    open: AtomicUsize,
+    /// The number of clients that are blocked or paused.
+    pub blocked: AtomicUsize,
+    /// The ids of the clients that CLIENT PAUSE holds back.
+    pub paused: Mutex<BTreeSet<u64>>,
 }
 
 /// The state that a client has last published for other threads.
@@ -176,8 +175,11 @@ pub struct ConnectedClient {
     /// The time at which the client connected.
     pub since: Instant,
     latest: Mutex<PublishedProfile>,
-    /// The bytes that the client has sent and received.
-    pub traffic: Traffic,
+    pub(super) tally: Arc<ClientTally>,
+    /// True while the client counts in `tally` as open.
+    is_open: AtomicBool,
+    /// The number of bytes that the client has sent.
+    received: AtomicU64,
     /// The memory of the client's requests and replies, shared values included, in bytes.
     memory: AtomicUsize,
     /// The memory of the client's subscriptions and tracking prefixes in the node's tables, as if
@@ -196,14 +198,14 @@ pub struct ConnectedClient {
     pub pushes: Pushes,
     /// True if the client has closed itself with CLIENT KILL. It gets its reply first.
     pub closes_itself: AtomicBool,
-    /// True while CLIENT PAUSE holds the client back.
-    pub is_paused: AtomicBool,
+    /// True while CLIENT PAUSE holds the client back. It changes only under the lock of `blocked`.
+    pub(super) is_paused: AtomicBool,
     /// The results of the client's Lua scripts, in order, until the connection takes them.
     pub job_ends: Mutex<VecDeque<JobEnd>>,
     /// The result of the client's search query, until the connection takes it.
     pub search_end: Mutex<Option<Box<SearchEnd>>>,
     /// Whether the client is blocked.
-    pub blocked: Mutex<Blocked>,
+    pub(super) blocked: Mutex<Blocked>,
     /// True while the client is idle: the node waits for its next request.
     pub rests: AtomicBool,
     /// The state of the client's backup.
@@ -234,6 +236,17 @@ impl ConnectedClient {
     pub fn latest(&self) -> (Instant, Profile) {
         let latest = self.latest.lock();
         (latest.at, latest.profile.clone())
+    }
+
+    /// The number of bytes that the client has sent.
+    pub fn received(&self) -> u64 {
+        self.received.load(Ordering::Relaxed)
+    }
+
+    /// Counts bytes that were read from the client.
+    pub fn add_received(&self, len: usize) {
+        // Only the client's front end writes this counter, so it needs no atomic addition.
+        self.received.store(self.received() + len as u64, Ordering::Relaxed);
     }
 
     /// The client's memory in bytes: its requests and replies as of its latest wait, its queued
@@ -312,6 +325,11 @@ impl ConnectedClient {
         self.event_loop.get().is_some()
     }
 
+    /// The client's key in its event loop.
+    pub fn key_in_loop(&self) -> Option<usize> {
+        self.event_loop.get().map(|(_, key)| *key)
+    }
+
     /// Sets the event loop that serves the client from here on, and the client's key in that loop.
     pub fn set_place(&self, mailbox: &Arc<LoopMailbox>, key: usize) {
         // A client never leaves its loop, so this is called once.
@@ -382,6 +400,7 @@ impl ConnectedClient {
     /// Makes the front end close the client, without further replies.
     pub fn evict(&self) {
         self.is_evicted.store(true, Ordering::Relaxed);
+        self.count_as_closed();
         match (self.event_loop.get(), self.thread.get()) {
             (Some((mailbox, key)), _) => mailbox.post(|mail| mail.evicted.push((*key, self.id))),
             (None, Some((thread, socket))) => {
@@ -390,6 +409,12 @@ impl ConnectedClient {
                 thread.unpark();
             }
             (None, None) => self.wake(),
+        }
+    }
+
+    fn count_as_closed(&self) {
+        if self.is_open.swap(false, Ordering::Relaxed) {
+            self.tally.open.fetch_sub(1, Ordering::Relaxed);
         }
     }
 
@@ -412,8 +437,10 @@ impl Clients {
             web_threads: Arc::default(),
             next_id: AtomicU64::new(0),
             table: Mutex::default(),
+            tally: Arc::default(),
+            slots: Arc::default(),
+            traffic: NodeTraffic::default(),
             accepted: AtomicU64::new(0),
-            refused: AtomicU64::new(0),
             wrong_passwords: AtomicU64::new(0),
             refused_for_memory: AtomicU64::new(0),
             pause: Pause::default(),
@@ -466,41 +493,41 @@ impl Clients {
 
     /// All clients, by id.
     pub fn list(&self) -> Vec<Arc<ConnectedClient>> {
-        self.table.lock().clients.values().cloned().collect()
+        self.list_after(0)
+    }
+
+    /// The clients that have connected after the one with this id, by id.
+    pub fn list_after(&self, id: u64) -> Vec<Arc<ConnectedClient>> {
+        let table = self.table.lock();
+        let later = table.range((Bound::Excluded(id), Bound::Unbounded));
+        later.map(|(_, client)| Arc::clone(client)).inspect(|_| steps::count(1)).collect()
     }
 
     /// The client with this id, if it is connected.
     pub fn get(&self, id: u64) -> Option<Arc<ConnectedClient>> {
-        self.table.lock().clients.get(&id).cloned()
+        steps::count(1);
+        self.table.lock().get(&id).cloned()
     }
 
     /// The number of clients, without those that are about to be closed.
     pub fn count(&self) -> usize {
-        self.table.lock().clients.values().filter(|client| !client.is_evicted()).count()
+        self.tally.open.load(Ordering::Relaxed)
     }
 
     /// CONFIG RESETSTAT: resets the counters of events.
     pub fn reset_counters(&self) {
-        let counters = [&self.accepted, &self.refused, &self.wrong_passwords, &self.memory.evicted];
+        let counters = [&self.accepted, &self.wrong_passwords, &self.memory.evicted];
         let batches = [&self.writes, &self.reads, &self.stamps, &self.local_reads];
         for counter in counters.into_iter().chain(batches).chain([&self.refused_for_memory]) {
             counter.store(0, Ordering::Relaxed);
         }
-        // Only a client's front end may write its counters.
-        let mut table = self.table.lock();
-        table.at_reset = table.net_bytes();
-    }
-
-    /// The bytes from and to clients since the start or the latest CONFIG RESETSTAT.
-    pub fn net_bytes(&self) -> NetBytes {
-        let table = self.table.lock();
-        let (now, before) = (table.net_bytes(), table.at_reset);
-        NetBytes { input: now.input - before.input, output: now.output - before.output }
+        self.slots.reset_counters();
+        self.traffic.reset();
     }
 
     /// The number of clients that wait for an event, or for the end of CLIENT PAUSE.
     pub fn blocked(&self) -> usize {
-        self.table.lock().clients.values().filter(|client| client.is_blocked()).count()
+        self.tally.blocked.load(Ordering::Relaxed)
     }
 
     /// Wakes all clients that wait, because the node stops.
@@ -511,7 +538,7 @@ impl Clients {
     /// Registers a client. `None` if there are `max` already.
     pub fn enter(&self, address: SocketAddr, max: usize) -> Option<Arc<ConnectedClient>> {
         let mut table = self.table.lock();
-        if table.clients.len() >= max {
+        if table.len() >= max {
             return None;
         }
         self.accepted.fetch_add(1, Ordering::Relaxed);
@@ -523,7 +550,9 @@ impl Clients {
             address,
             since,
             latest,
-            traffic: Traffic::default(),
+            tally: Arc::clone(&self.tally),
+            is_open: AtomicBool::new(true),
+            received: AtomicU64::new(0),
             memory: AtomicUsize::new(0),
             table_bytes: AtomicUsize::new(0),
             is_evicted: AtomicBool::new(false),
@@ -544,15 +573,18 @@ impl Clients {
             local: OnceLock::new(),
             watched_socket: Mutex::default(),
         });
-        table.clients.insert(id, Arc::clone(&client));
+        self.tally.open.fetch_add(1, Ordering::Relaxed);
+        table.insert(id, Arc::clone(&client));
         Some(client)
     }
 
     /// Removes a client that has left.
     pub fn leave(&self, id: u64) {
-        let mut table = self.table.lock();
-        if let Some(client) = table.clients.remove(&id) {
-            client.traffic.add_to(&mut table.left);
+        let client = self.table.lock().remove(&id);
+        if let Some(client) = client {
+            client.count_as_closed();
+            client.end_block();
+            client.set_paused(false);
             client.has_left.store(true, Ordering::Relaxed);
             // The duplicate would keep the connection open.
             *client.watched_socket.lock() = None;

@@ -1,13 +1,27 @@
-//! Counts the bytes from and to clients, for INFO. A shared counter would make every request touch
-//! a contended cache line. So each client counts its own bytes, and INFO adds them up.
+//! Counts the bytes from and to clients, for INFO. One counter would make every request touch a
+//! contended cache line, and a counter for each client would make INFO visit them all. So each
+//! event loop has its own counters, and all other front ends share one pair.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// The bytes that a client has sent and received. Only one thread at a time may add to them.
+use parking_lot::Mutex;
+
+/// The bytes that a front end has read and written. The alignment keeps two loops out of one cache
+/// line.
 #[derive(Default)]
+#[repr(align(128))]
 pub struct Traffic {
     input: AtomicU64,
     output: AtomicU64,
+}
+
+/// The traffic of all front ends.
+#[derive(Default)]
+pub struct NodeTraffic {
+    /// The traffic of the clients that no event loop serves.
+    pub of_threads: Arc<Traffic>,
+    of_loops: Mutex<Vec<Arc<Traffic>>>,
 }
 
 /// The bytes from and to clients.
@@ -18,29 +32,40 @@ pub struct NetBytes {
 }
 
 impl Traffic {
-    /// Counts bytes that were read from the client.
+    /// Counts bytes that were read from a client.
     pub fn add_input(&self, len: usize) {
-        add(&self.input, len);
+        self.input.fetch_add(len as u64, Ordering::Relaxed);
     }
 
-    /// Counts bytes that were written to the client.
+    /// Counts bytes that were written to a client.
     pub fn add_output(&self, len: usize) {
-        add(&self.output, len);
-    }
-
-    /// The bytes that were read from the client so far.
-    pub fn input(&self) -> u64 {
-        self.input.load(Ordering::Relaxed)
-    }
-
-    /// Adds this client's bytes to `sum`.
-    pub fn add_to(&self, sum: &mut NetBytes) {
-        sum.input += self.input.load(Ordering::Relaxed);
-        sum.output += self.output.load(Ordering::Relaxed);
+        self.output.fetch_add(len as u64, Ordering::Relaxed);
     }
 }
 
-/// A counter with one writer needs no atomic addition, which would cost many times as much.
-fn add(counter: &AtomicU64, len: usize) {
-    counter.store(counter.load(Ordering::Relaxed) + len as u64, Ordering::Relaxed);
+impl NodeTraffic {
+    /// Creates the counters of an event loop.
+    pub fn add_loop(&self) -> Arc<Traffic> {
+        let traffic = Arc::default();
+        self.of_loops.lock().push(Arc::clone(&traffic));
+        traffic
+    }
+
+    /// The bytes since the start or the latest [`reset`](Self::reset).
+    pub fn sum(&self) -> NetBytes {
+        let mut sum = NetBytes::default();
+        for traffic in self.of_loops.lock().iter().chain([&self.of_threads]) {
+            sum.input += traffic.input.load(Ordering::Relaxed);
+            sum.output += traffic.output.load(Ordering::Relaxed);
+        }
+        sum
+    }
+
+    /// CONFIG RESETSTAT: sets all counters to 0.
+    pub fn reset(&self) {
+        for traffic in self.of_loops.lock().iter().chain([&self.of_threads]) {
+            traffic.input.store(0, Ordering::Relaxed);
+            traffic.output.store(0, Ordering::Relaxed);
+        }
+    }
 }

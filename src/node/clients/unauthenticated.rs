@@ -1,26 +1,23 @@
-//! Limits unauthenticated connections, so that silent ones cannot use up the connection slots.
+//! Tracks unauthenticated connections, so that silent ones cannot use up the node's descriptors.
 //!
 //! On a node with a password, clients are unauthenticated before AUTH. On every node, the term also
-//! covers peers before the end of their handshake, and connections beyond `--maxclients` before
-//! their first byte.
+//! covers connections in the handshake of TLS or of a peer, and those without a client slot.
 //!
-//! These connections get a limited share of the slots (`ConnectionLimits::unauthenticated`) and a
-//! time limit ([`LOGIN_TIMEOUT`]). When the share is used up, the oldest is closed for the newest.
-//! So a client that authenticates at once always finds a slot, however many others stay silent.
+//! `silence.rs` says when such a connection may be closed. The node must not take its own delay for
+//! silence, so it spares a connection whose bytes it has yet to read.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Shutdown, TcpStream};
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use nodesync_base::platform::sockets::send_without_waiting;
+use nodesync_protocol::Profile;
 use parking_lot::Mutex;
+use rustix::net::{RecvFlags, recv};
 
 use super::mailbox::{CloseRequest, LoopMailbox};
-
-/// The longest time that a connection may stay unauthenticated.
-pub const LOGIN_TIMEOUT: Duration = Duration::from_secs(10);
+use super::silence::{LOGIN_TIMEOUT, Pressure, Progress};
 
 /// The line for a client that has not authenticated in time. The first word is Redis's.
 const TOO_LATE: &[u8] = b"-NOAUTH no AUTH within 10 seconds\r\n";
@@ -29,31 +26,50 @@ const TOO_LATE: &[u8] = b"-NOAUTH no AUTH within 10 seconds\r\n";
 pub const TOO_MANY_CLIENTS: &[u8] = b"-ERR max number of clients reached\r\n";
 
 /// The unauthenticated connections of a node.
-pub struct UnauthenticatedConnections {
-    table: Arc<Mutex<PendingLogins>>,
-    max: usize,
-    /// True if clients may ask the node for the leader's address, as they ask Redis Sentinel,
-    /// without AUTH.
-    has_open_discovery: bool,
-    /// The number of connections closed since the start, for being too many or too slow.
-    pub closed: AtomicU64,
-}
+pub struct UnauthenticatedConnections(Arc<Mutex<PendingLogins>>);
 
 #[derive(Default)]
 struct PendingLogins {
     next: u64,
-    /// The connections by number, which is the order of their registration.
+    /// The connections by number.
     present: BTreeMap<u64, PendingLogin>,
+    /// The connections that are not being closed, in the order in which they give way.
+    queue: BTreeSet<QueuePosition>,
+    /// True if clients may ask the node for the leader's address, as they ask Redis Sentinel,
+    /// without AUTH.
+    has_open_discovery: bool,
+    /// The number of connections closed since the start, for being too many or too slow.
+    closed: u64,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct QueuePosition {
+    progress: Progress,
+    silent_since: Instant,
+    number: u64,
 }
 
 /// An unauthenticated connection in the table.
 struct PendingLogin {
     address: IpAddr,
-    until: Instant,
-    place: ConnectionHandle,
-    /// True if the connection is registered as a client, and so takes one of the `--maxclients`
-    /// slots.
-    is_client: bool,
+    position: QueuePosition,
+    /// `None` until a front end has taken the connection.
+    handle: Option<ConnectionHandle>,
+    /// False while the node has the next move.
+    awaits_bytes: bool,
+    kind: LoginKind,
+    /// True once the node has shut the socket down.
+    is_closed: bool,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum LoginKind {
+    /// A peer, a browser, or a connection that has not shown its kind.
+    Other,
+    /// A client before AUTH.
+    Client,
+    /// A client that needs no AUTH, but has got no client slot.
+    ClientWithoutSlot,
 }
 
 /// A handle by which any thread can close a connection, wherever it is served.
@@ -62,7 +78,8 @@ pub enum ConnectionHandle {
     /// the socket in clear text. That does not work for a peer in its handshake, nor with TLS,
     /// whose keys only the serving thread has.
     Socket { stream: Weak<TcpStream>, tell: bool },
-    /// This event loop serves the connection, under this key.
+    /// This event loop serves the connection, under this key. The loop reads once more, and then
+    /// closes the connection unless it has made progress.
     Loop { mailbox: Arc<LoopMailbox>, key: usize },
 }
 
@@ -73,208 +90,312 @@ pub struct UnauthenticatedGuard {
 }
 
 impl UnauthenticatedGuard {
-    /// Sets whether the connection takes one of the `--maxclients` slots.
-    pub fn set_is_client(&self, is_client: bool) {
-        if let Some(present) = self.table.lock().present.get_mut(&self.number) {
-            present.is_client = is_client;
+    /// Changes the connection's entry, and withdraws a request to close it.
+    fn update(&self, change: impl FnOnce(&mut PendingLogin)) {
+        let PendingLogins { present, queue, .. } = &mut *self.table.lock();
+        let Some(login) = present.get_mut(&self.number).filter(|login| !login.is_closed) else {
+            return;
+        };
+        queue.remove(&login.position);
+        change(login);
+        queue.insert(login.position);
+    }
+
+    /// Records where the connection is served. Its silence begins with the first call.
+    pub fn set_handle(&self, handle: ConnectionHandle) {
+        self.update(|login| {
+            if login.handle.replace(handle).is_none() {
+                login.position.silent_since = Instant::now();
+            }
+            login.awaits_bytes = true;
+        });
+    }
+
+    /// Sets whether the node waits for the other end. Only then can the connection be silent.
+    pub fn set_awaits_bytes(&self, awaits_bytes: bool) {
+        self.update(|login| login.awaits_bytes = awaits_bytes);
+    }
+
+    /// Records the connection's progress. Only a change ends its silence.
+    pub fn advance(&self, progress: Progress) {
+        let former = self.table.lock().present.get(&self.number).map(|it| it.position.progress);
+        if former != Some(progress) {
+            let position =
+                QueuePosition { progress, silent_since: Instant::now(), number: self.number };
+            self.update(|login| login.position = position);
         }
     }
 
-    /// Sets whether the reason for closing can be written to the socket in clear text.
-    pub fn set_tell(&self, is_clear: bool) {
-        if let Some(present) = self.table.lock().present.get_mut(&self.number)
-            && let ConnectionHandle::Socket { tell, .. } = &mut present.place
-        {
-            *tell = is_clear;
+    /// Records the progress of a client. True if the client needs this guard no longer.
+    #[cold]
+    pub fn follow_client(&self, profile: &Profile) -> bool {
+        if profile.has_slot {
+            return true;
         }
+        if let Some(login) = self.table.lock().present.get_mut(&self.number) {
+            let is_logged_in = profile.is_authenticated;
+            login.kind =
+                if is_logged_in { LoginKind::ClientWithoutSlot } else { LoginKind::Client };
+        }
+        if profile.commands > 0 {
+            self.advance(Progress::Answered);
+        }
+        false
+    }
+
+    /// True if the [`CloseRequest`] for this connection still holds. The caller must then close it.
+    pub fn confirm_close(&self) -> bool {
+        let PendingLogins { present, queue, closed, .. } = &mut *self.table.lock();
+        let holds = present.get(&self.number).is_some_and(|it| !queue.contains(&it.position));
+        *closed += u64::from(holds);
+        holds
     }
 }
 
 impl Drop for UnauthenticatedGuard {
     fn drop(&mut self) {
-        self.table.lock().present.remove(&self.number);
+        let mut table = self.table.lock();
+        if let Some(login) = table.present.remove(&self.number) {
+            table.queue.remove(&login.position);
+        }
+    }
+}
+
+impl PendingLogin {
+    /// True if the thread of this connection has yet to read bytes that have arrived.
+    fn has_unread_bytes(&self) -> bool {
+        let Some(ConnectionHandle::Socket { stream, .. }) = &self.handle else { return false };
+        let flags = RecvFlags::PEEK | RecvFlags::DONTWAIT;
+        stream.upgrade().is_some_and(|it| matches!(recv(&*it, &mut [0_u8], flags), Ok((1.., _))))
+    }
+}
+
+impl PendingLogins {
+    /// Closes a connection, or asks its loop to. `reason` is its last line.
+    fn close(&mut self, position: QueuePosition, reason: &'static [u8]) {
+        self.queue.remove(&position);
+        let number = position.number;
+        let login = self.present.get_mut(&number).expect("the queue has only present connections");
+        let reason = match login.kind {
+            // Clients of Sentinel reconnect after a closed connection, but would take a line for
+            // the reply to their next command.
+            LoginKind::Client if self.has_open_discovery => &[],
+            LoginKind::ClientWithoutSlot => TOO_MANY_CLIENTS,
+            LoginKind::Client | LoginKind::Other => reason,
+        };
+        match login.handle.as_ref().expect("a connection that awaits bytes has a handle") {
+            ConnectionHandle::Loop { mailbox, key } => {
+                mailbox.post(|mail| mail.evictions.push(CloseRequest { key: *key, number, reason }))
+            }
+            ConnectionHandle::Socket { stream, tell } => {
+                // If the socket is gone, the serving thread is already closing the connection.
+                if let Some(stream) = stream.upgrade() {
+                    if *tell {
+                        let _ = send_without_waiting(&stream, reason);
+                    }
+                    let _ = stream.shutdown(Shutdown::Both);
+                }
+                login.is_closed = true;
+                self.closed += 1;
+            }
+        }
+    }
+
+    fn awaits_bytes(&self, position: &QueuePosition) -> bool {
+        self.present[&position.number].awaits_bytes
     }
 }
 
 impl UnauthenticatedConnections {
-    /// Allows at most `max` unauthenticated connections at a time.
-    pub fn new(max: usize) -> UnauthenticatedConnections {
-        let closed = AtomicU64::new(0);
-        UnauthenticatedConnections { table: Arc::default(), max, has_open_discovery: false, closed }
+    /// `has_open_discovery` is true if clients may use the node as a Sentinel without AUTH.
+    pub fn new(has_open_discovery: bool) -> UnauthenticatedConnections {
+        let table = PendingLogins { has_open_discovery, ..PendingLogins::default() };
+        UnauthenticatedConnections(Arc::new(Mutex::new(table)))
     }
 
-    /// Sets whether clients may use the node as a sentinel without AUTH. Those clients are closed
-    /// without an error line: they reconnect after a closed connection, but would take the line for
-    /// the reply to their next command.
-    pub fn with_open_discovery(self, has_open_discovery: bool) -> UnauthenticatedConnections {
-        UnauthenticatedConnections { has_open_discovery, ..self }
-    }
-
-    /// The number of unauthenticated connections.
+    /// The number of unauthenticated connections, without those that are being closed.
     pub fn count(&self) -> usize {
-        self.table.lock().present.len()
+        self.0.lock().queue.len()
     }
 
-    /// Registers a connection. If there are too many, closes the oldest ones.
-    pub fn register(
-        &self,
-        now: Instant,
-        address: IpAddr,
-        place: ConnectionHandle,
-    ) -> UnauthenticatedGuard {
-        let mut table = self.table.lock();
-        let mut too_many = Vec::new();
-        while table.present.len() >= self.max.max(1) {
-            too_many.extend(table.present.pop_first());
-        }
+    /// The number of unauthenticated connections that still have a descriptor.
+    pub fn count_open(&self) -> usize {
+        self.0.lock().present.len()
+    }
+
+    /// The number of connections that were closed for their silence or their number.
+    pub fn closed(&self) -> u64 {
+        self.0.lock().closed
+    }
+
+    /// Registers a connection. It cannot be closed before it has a handle.
+    pub fn register(&self, address: IpAddr) -> UnauthenticatedGuard {
+        let mut table = self.0.lock();
         let number = table.next;
         table.next += 1;
-        let present = PendingLogin { address, until: now + LOGIN_TIMEOUT, place, is_client: false };
-        table.present.insert(number, present);
-        drop(table);
-        too_many
-            .into_iter()
-            .for_each(|(number, present)| self.close(number, present, TOO_MANY_CLIENTS));
-        UnauthenticatedGuard { table: Arc::clone(&self.table), number }
+        let position =
+            QueuePosition { progress: Progress::Connected, silent_since: Instant::now(), number };
+        let login = PendingLogin {
+            address,
+            position,
+            handle: None,
+            awaits_bytes: false,
+            kind: LoginKind::Other,
+            is_closed: false,
+        };
+        table.present.insert(number, login);
+        table.queue.insert(position);
+        UnauthenticatedGuard { table: Arc::clone(&self.0), number }
     }
 
-    /// Closes the oldest connection to free its slot. Returns false if there is none.
-    pub fn evict_one(&self) -> bool {
-        let oldest = self.table.lock().present.pop_first();
-        oldest.map(|(number, present)| self.close(number, present, TOO_MANY_CLIENTS)).is_some()
+    /// Closes the oldest connections, silent or not, until at most `max` are left.
+    pub fn close_oldest_beyond(&self, max: usize) {
+        let mut table = self.0.lock();
+        let excess = table.queue.len().saturating_sub(max);
+        let oldest = table.queue.iter().filter(|position| table.awaits_bytes(position));
+        for position in Vec::from_iter(oldest.take(excess).copied()) {
+            table.close(position, TOO_MANY_CLIENTS);
+        }
     }
 
-    /// Closes the oldest connection that takes a `--maxclients` slot. Returns false if there is
-    /// none.
-    pub fn evict_for_a_client(&self) -> bool {
-        let mut table = self.table.lock();
-        let client = table.present.iter().find(|(_, present)| present.is_client);
-        let number = client.map(|(number, _)| *number);
-        let found = number.and_then(|number| table.present.remove_entry(&number));
-        drop(table);
-        found.map(|(number, present)| self.close(number, present, TOO_MANY_CLIENTS)).is_some()
+    /// Closes those of the first `count` connections in the queue that have been silent for too
+    /// long under this pressure.
+    pub fn close_silent(&self, now: Instant, pressure: Pressure, count: usize) {
+        let mut table = self.0.lock();
+        let is_silent = |position: &&QueuePosition| {
+            let silence_max = position.progress.silence_max(pressure, table.present.len());
+            position.silent_since + silence_max <= now
+                && table.awaits_bytes(position)
+                && !table.present[&position.number].has_unread_bytes()
+        };
+        // Connections further back stay even if they are silent for longer: a handshake must not
+        // give way while connections that have sent nothing will do so in a moment.
+        let count = count.saturating_sub(table.present.len() - table.queue.len());
+        for position in Vec::from_iter(table.queue.iter().take(count).filter(is_silent).copied()) {
+            table.close(position, TOO_MANY_CLIENTS);
+        }
     }
 
-    /// Closes the connections whose time is over. Returns their addresses, except those of sentinel
-    /// clients, which need no AUTH.
+    /// Closes the connections that have been silent for [`LOGIN_TIMEOUT`]. Returns the addresses of
+    /// those that had to authenticate.
     pub fn close_overdue(&self, now: Instant) -> Vec<IpAddr> {
-        let mut table = self.table.lock();
-        // A client that has moved to a loop has a new number, but its old time limit.
-        let overdue: Vec<_> = table.present.extract_if(.., |_, entry| entry.until <= now).collect();
-        drop(table);
-        let close = |(number, present): (u64, PendingLogin)| {
-            let address = Some(present.address).filter(|_| !self.may_discover(&present));
-            self.close(number, present, TOO_LATE);
-            address
+        let mut table = self.0.lock();
+        let Some(latest) = now.checked_sub(LOGIN_TIMEOUT) else { return Vec::new() };
+        let mut overdue = Vec::new();
+        for progress in Progress::ALL {
+            let end = QueuePosition { progress, silent_since: latest, number: u64::MAX };
+            let earlier = table.queue.range(..=end).rev().take_while(|it| it.progress == progress);
+            overdue.extend(earlier.filter(|position| table.awaits_bytes(position)).copied());
+        }
+        let close = |position: QueuePosition| {
+            table.close(position, TOO_LATE);
+            let login = &table.present[&position.number];
+            let needs_auth = match login.kind {
+                LoginKind::Other => true,
+                LoginKind::Client => !table.has_open_discovery,
+                LoginKind::ClientWithoutSlot => false,
+            };
+            needs_auth.then_some(login.address)
         };
         overdue.into_iter().filter_map(close).collect()
-    }
-
-    fn may_discover(&self, present: &PendingLogin) -> bool {
-        self.has_open_discovery && present.is_client
-    }
-
-    fn close(&self, number: u64, present: PendingLogin, reason: &'static [u8]) {
-        self.closed.fetch_add(1, Ordering::Relaxed);
-        let reason = if self.may_discover(&present) { &[] } else { reason };
-        match present.place {
-            ConnectionHandle::Loop { mailbox, key } => {
-                mailbox.post(|mail| mail.evictions.push(CloseRequest { key, number, reason }))
-            }
-            ConnectionHandle::Socket { stream, tell } => {
-                // If the socket is gone, the serving thread is already closing the connection.
-                let Some(stream) = stream.upgrade() else { return };
-                if tell {
-                    let _ = send_without_waiting(&stream, reason);
-                }
-                let _ = stream.shutdown(Shutdown::Both);
-            }
-        }
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use std::io::Read;
+    use std::io::{Read, Write};
     use std::net::TcpListener;
+    use std::time::Duration;
 
     use super::*;
 
     const HOME: IpAddr = IpAddr::V4(std::net::Ipv4Addr::LOCALHOST);
+    const ANSWER: Duration = Duration::from_secs(1);
 
-    /// The two ends of a connection.
-    fn pair(listener: &TcpListener) -> (TcpStream, Arc<TcpStream>) {
+    /// A registered connection, with both of its ends.
+    struct Pair {
+        far: TcpStream,
+        near: Arc<TcpStream>,
+        guard: UnauthenticatedGuard,
+    }
+
+    fn connect(table: &UnauthenticatedConnections, progress: Progress) -> Pair {
+        let listener = TcpListener::bind(("127.0.0.1", 0)).unwrap();
         let far = TcpStream::connect(listener.local_addr().unwrap()).unwrap();
-        (far, Arc::new(listener.accept().unwrap().0))
+        let (near, guard) = (Arc::new(listener.accept().unwrap().0), table.register(HOME));
+        guard.set_handle(ConnectionHandle::Socket { stream: Arc::downgrade(&near), tell: true });
+        guard.advance(progress);
+        Pair { far, near, guard }
     }
 
-    fn place(near: &Arc<TcpStream>) -> ConnectionHandle {
-        ConnectionHandle::Socket { stream: Arc::downgrade(near), tell: true }
-    }
+    impl Pair {
+        fn is_closed(&self) -> bool {
+            self.guard.table.lock().present[&self.guard.number].is_closed
+        }
 
-    /// Returns the last line that the far end gets.
-    fn last_words(far: &mut TcpStream) -> String {
-        let mut text = String::new();
-        far.read_to_string(&mut text).unwrap();
-        text
-    }
+        fn silent_since(&self) -> Instant {
+            self.guard.table.lock().present[&self.guard.number].position.silent_since
+        }
 
-    #[test]
-    fn the_oldest_connection_gives_way_and_an_authenticated_one_stays() {
-        let listener = TcpListener::bind(("127.0.0.1", 0)).unwrap();
-        let (unauthenticated, now) = (UnauthenticatedConnections::new(2), Instant::now());
-        let mut pairs: Vec<_> = (0..4).map(|_| pair(&listener)).collect();
-        let register = |at: usize| unauthenticated.register(now, HOME, place(&pairs[at].1));
-        let known = register(0);
-        let _second = register(1);
-        drop(known);
-        let _third = register(2);
-        assert_eq!(unauthenticated.count(), 2);
-        let _fourth = register(3);
-        assert_eq!(
-            (unauthenticated.count(), unauthenticated.closed.load(Ordering::Relaxed)),
-            (2, 1)
-        );
-        assert!(last_words(&mut pairs[1].0).contains("max number of clients"));
-        assert!(
-            unauthenticated.evict_one()
-                && unauthenticated.evict_one()
-                && !unauthenticated.evict_one()
-        );
-        assert!(last_words(&mut pairs[2].0).contains("max number of clients"));
-        // The first connection has authenticated, so nothing has closed it.
-        pairs[0].1.shutdown(Shutdown::Both).unwrap();
-        assert_eq!(last_words(&mut pairs[0].0), "");
+        fn last_words(&mut self) -> String {
+            let mut text = String::new();
+            self.far.read_to_string(&mut text).unwrap();
+            text
+        }
     }
 
     #[test]
-    fn a_connection_is_closed_when_its_time_is_over_and_told_why() {
-        let listener = TcpListener::bind(("127.0.0.1", 0)).unwrap();
-        let (unauthenticated, now) = (UnauthenticatedConnections::new(9), Instant::now());
-        let (mut early, late) = (pair(&listener), pair(&listener));
-        let _early = unauthenticated.register(now, HOME, place(&early.1));
-        let _late = unauthenticated.register(now + LOGIN_TIMEOUT / 2, HOME, place(&late.1));
-        assert!(
-            unauthenticated
-                .close_overdue(now + LOGIN_TIMEOUT - Duration::from_millis(1))
-                .is_empty()
-        );
-        assert_eq!(unauthenticated.close_overdue(now + LOGIN_TIMEOUT), [HOME]);
-        assert!(last_words(&mut early.0).starts_with("-NOAUTH "));
-        assert_eq!(unauthenticated.count(), 1);
+    fn above_the_share_only_connections_outside_a_handshake_are_closed() {
+        let table = UnauthenticatedConnections::new(false);
+        let mut pairs = Progress::ALL.map(|progress| connect(&table, progress));
+        let start = pairs[0].silent_since();
+        table.close_silent(start + Duration::from_millis(999), Pressure::AboveShare, 6);
+        assert_eq!(table.count(), 6);
+        table.close_silent(start + LOGIN_TIMEOUT * 9 / 10, Pressure::AboveShare, 6);
+        assert_eq!(pairs.each_ref().map(Pair::is_closed), [true, true, false, true, false, false]);
+        assert_eq!(pairs[1].last_words().as_bytes(), TOO_MANY_CLIENTS);
+        assert_eq!((table.count(), table.count_open(), table.closed()), (3, 6, 3));
     }
 
     #[test]
-    fn only_a_connection_in_a_client_slot_is_closed_for_a_client() {
-        let listener = TcpListener::bind(("127.0.0.1", 0)).unwrap();
-        let (unauthenticated, now) = (UnauthenticatedConnections::new(9), Instant::now());
-        let (silent, mut client) = (pair(&listener), pair(&listener));
-        let _silent = unauthenticated.register(now, HOME, place(&silent.1));
-        let registered = unauthenticated.register(now, HOME, place(&client.1));
-        assert!(!unauthenticated.evict_for_a_client());
-        registered.set_is_client(true);
-        assert!(unauthenticated.evict_for_a_client() && !unauthenticated.evict_for_a_client());
-        assert!(last_words(&mut client.0).contains("max number of clients"));
-        assert_eq!(unauthenticated.count(), 1);
+    fn at_a_full_node_a_stalled_handshake_gives_way_last() {
+        let table = UnauthenticatedConnections::new(false);
+        let stalled = connect(&table, Progress::Handshaking);
+        let silent = connect(&table, Progress::Connected);
+        let later = silent.silent_since() + ANSWER;
+        table.close_silent(later, Pressure::Exhausted, 1);
+        // The closed connection is about to free its descriptor.
+        table.close_silent(later, Pressure::Exhausted, 1);
+        assert!(silent.is_closed() && !stalled.is_closed());
+        drop(silent);
+        table.close_silent(stalled.silent_since() + ANSWER / 2, Pressure::Exhausted, 1);
+        assert!(!stalled.is_closed());
+        table.close_silent(later, Pressure::Exhausted, 1);
+        assert!(stalled.is_closed());
+    }
+
+    #[test]
+    fn a_connection_that_waits_for_the_node_is_not_silent() {
+        let table = UnauthenticatedConnections::new(false);
+        let _untaken = table.register(HOME);
+        let [mut unread, served] = [(); 2].map(|()| connect(&table, Progress::Connected));
+        unread.far.write_all(b"A").unwrap();
+        unread.near.peek(&mut [0]).unwrap();
+        served.guard.set_awaits_bytes(false);
+        table.close_silent(Instant::now() + LOGIN_TIMEOUT, Pressure::Exhausted, 3);
+        assert_eq!(table.count(), 3);
+    }
+
+    #[test]
+    fn each_step_of_a_login_has_its_own_time() {
+        let table = UnauthenticatedConnections::new(false);
+        let [mut idle, active] = [(); 2].map(|()| connect(&table, Progress::HelloBegun));
+        let end = active.silent_since() + LOGIN_TIMEOUT;
+        std::thread::sleep(Duration::from_millis(1));
+        idle.guard.advance(Progress::HelloBegun);
+        active.guard.advance(Progress::Handshaking);
+        assert!(table.close_overdue(idle.silent_since() + LOGIN_TIMEOUT / 2).is_empty());
+        assert_eq!(table.close_overdue(end), [HOME]);
+        assert!(idle.last_words().starts_with("-NOAUTH ") && !active.is_closed());
     }
 }

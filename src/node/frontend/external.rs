@@ -114,7 +114,7 @@ impl ExternalClient {
     /// If the space was shorter.
     pub fn filled(&mut self, len: usize) {
         self.connection.filled(len);
-        self.client.traffic.add_input(len);
+        self.shared.clients.traffic.of_threads.add_input(len);
     }
 
     /// Writes all output from the connection's buffer, which later replies reuse.
@@ -124,7 +124,7 @@ impl ExternalClient {
     pub fn flush(&mut self, socket: &mut impl Write) -> io::Result<()> {
         let output = self.connection.output();
         while !output.is_empty() {
-            self.client.traffic.add_output(output.write_to(socket)?);
+            self.shared.clients.traffic.of_threads.add_output(output.write_to(socket)?);
         }
         Ok(())
     }

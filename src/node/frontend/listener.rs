@@ -2,25 +2,24 @@
 //! connections and gives them to a *front end*, the code that serves them: an event loop or a
 //! thread.
 //!
-//! All connections of a socket pass through its thread, so it never reads and never waits for a
-//! client. A connection beyond the limit is closed, after one error line unless it may expect TLS.
-//! The limit is `RESERVED` above `--maxclients`, because only the first byte tells a peer from a
-//! client.
+//! All connections of a socket pass through its thread, so it never reads. At the limit on
+//! connections it waits for one to end. If none is about to, it closes the new one, after an error
+//! line unless that connection may expect TLS.
 
 use std::io::{self, ErrorKind, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use nodesync_protocol::SlotRefusal;
 use socket2::{Domain, Protocol, SockRef, Socket, TcpKeepalive, Type};
 
 use super::socket_rules::{by_a_web_thread, by_the_pool, serve_own_web, speaks_first};
 use super::threads;
-use crate::clients::descriptors::RESERVED;
 use crate::clients::mailbox::NewSocket;
 use crate::clients::unauthenticated::TOO_MANY_CLIENTS;
 use crate::config::Io;
+use crate::state::admission::{await_room, starts_unauthenticated};
 use crate::state::shared::Shared;
 
 /// The number of connections that the system queues for `accept`: the most that Linux allows by
@@ -99,14 +98,8 @@ fn is_about_one_connection(kind: ErrorKind) -> bool {
 
 /// Gives a new connection to its front end, or refuses it.
 fn admit(shared: &Arc<Shared>, stream: TcpStream, address: SocketAddr, hand: HandOver) {
-    let free_places =
-        (shared.client_slots() + RESERVED).saturating_sub(shared.clients.connections());
-    // This may be a peer, and peers must always get in: close an unauthenticated connection for it.
-    if free_places <= RESERVED / 2 {
-        shared.connections.evict_for_a_peer();
-    }
-    if free_places == 0 {
-        shared.clients.refused.fetch_add(1, Ordering::Relaxed);
+    if !await_room(shared) {
+        shared.clients.slots.refuse(&SlotRefusal::NodeFull);
         if speaks_first(shared) {
             refuse(&stream);
         }
@@ -127,7 +120,9 @@ fn admit(shared: &Arc<Shared>, stream: TcpStream, address: SocketAddr, hand: Han
 /// There is no thread for the connection.
 pub fn hand_over(shared: &Arc<Shared>, stream: TcpStream, address: SocketAddr) -> io::Result<()> {
     let counted = shared.clients.connect();
-    let new_socket = NewSocket { stream, tls: None, address, counted };
+    let login_guard =
+        starts_unauthenticated(shared).then(|| shared.connections.await_login(address.ip()));
+    let new_socket = NewSocket { stream, tls: None, address, counted, login_guard };
     match shared.config.io {
         Io::Threads if shared.clients.connections() <= client_threads_max(shared) => {
             by_the_pool(shared, new_socket, threads::serve)
@@ -155,7 +150,7 @@ fn client_threads_max(shared: &Shared) -> usize {
 /// There is no thread for the connection.
 pub fn hand_to_web(shared: &Arc<Shared>, stream: TcpStream, address: SocketAddr) -> io::Result<()> {
     let counted = shared.clients.connect();
-    let new_socket = NewSocket { stream, tls: None, address, counted };
+    let new_socket = NewSocket { stream, tls: None, address, counted, login_guard: None };
     by_a_web_thread(shared, new_socket, serve_own_web)
 }
 

@@ -32,6 +32,7 @@ use crate::clients::lingering::{LingerState, Lingering};
 use crate::clients::mailbox::NewSocket;
 use crate::clients::memory::{ClientMemory, SharedReservation};
 use crate::clients::registry::{Clients, ConnectedClient};
+use crate::clients::traffic::Traffic;
 use crate::clients::unauthenticated::UnauthenticatedGuard;
 use crate::state::shared::Shared;
 
@@ -58,7 +59,7 @@ pub struct LoopSocket {
     /// is read, the connection ends.
     pub has_hung_up: bool,
     pub stage: SocketStage,
-    /// Set until the connection has authenticated or shown its kind (`clients/unauthenticated.rs`).
+    /// Set while the connection is unauthenticated (`clients/unauthenticated.rs`).
     pub login_guard: Option<UnauthenticatedGuard>,
 }
 
@@ -292,11 +293,12 @@ impl LoopSocket {
         registry: &Registry,
         caller: Caller,
     ) -> io::Result<()> {
-        let LoopSocket { mut stream, tls, address, counted, .. } = self;
+        let LoopSocket { mut stream, tls, address, counted, login_guard, .. } = self;
+        login_guard.iter().for_each(|guard| guard.set_awaits_bytes(false));
         registry.deregister(&mut stream)?;
         let stream = std::net::TcpStream::from(stream);
         stream.set_nonblocking(false)?;
-        let new_socket = NewSocket { stream, tls, address, counted };
+        let new_socket = NewSocket { stream, tls, address, counted, login_guard };
         match caller {
             Caller::Peer => by_the_pool(shared, new_socket, serve_peer),
             Caller::Web | Caller::Client => by_a_web_thread(shared, new_socket, serve_web),
@@ -393,14 +395,18 @@ impl SocketClient {
     ///
     /// # Errors
     /// An error of the socket. The connection must then be closed.
-    pub fn flush(&mut self, wire: &mut Wire<'_, TcpStream>) -> io::Result<Flushed> {
+    pub fn flush(
+        &mut self,
+        wire: &mut Wire<'_, TcpStream>,
+        traffic: &Traffic,
+    ) -> io::Result<Flushed> {
         let output = self.connection.output();
         loop {
             let is_last = output.is_empty();
             let written = if is_last { wire.flush().map(|()| 0) } else { output.write_to(wire) };
             match written {
                 Ok(len) => {
-                    self.client.traffic.add_output(len);
+                    traffic.add_output(len);
                     self.unread = Unread::Block;
                     if is_last {
                         self.charge.note_written(&mut self.connection);

@@ -46,6 +46,7 @@ use super::view::{ClientView, TurnTime};
 use super::watched::DeadlineChecks;
 use crate::clients::lingering::LingerState;
 use crate::clients::mailbox::{LoopMail, LoopMailbox};
+use crate::clients::traffic::Traffic;
 use crate::state::shared::Shared;
 use crate::threading::mailbox::Mail;
 use crate::threading::stop::Fatal;
@@ -93,9 +94,11 @@ impl PollLoop {
         let _rule = cold::forbid_reads();
         let PollLoop { mut poll, mailbox } = self;
         let number = shared.coalescer.lock().add_loop(Arc::clone(&mailbox) as Arc<dyn Inbox>);
+        let traffic = shared.clients.traffic.add_loop();
         let mut serving = ServingLoop {
             shared,
             mailbox: &mailbox,
+            traffic: &traffic,
             mail: LoopMail::default(),
             sockets: Slab::new(),
             number,
@@ -150,6 +153,7 @@ enum AfterWrite {
 struct ServingLoop<'a> {
     shared: &'a Arc<Shared>,
     mailbox: &'a Arc<LoopMailbox>,
+    traffic: &'a Traffic,
     mail: LoopMail,
     sockets: Slab<LoopSocket>,
     /// The loop's number in the coalescer.
@@ -227,7 +231,7 @@ impl ServingLoop<'_> {
             self.take(registry, new_socket);
         }
         for eviction in mem::take(&mut self.mail.evictions) {
-            self.evict(&eviction);
+            self.evict(registry, &eviction);
         }
         for moved in mem::take(&mut self.mail.moved) {
             self.adopt(registry, moved);
@@ -256,11 +260,10 @@ impl ServingLoop<'_> {
 
     /// Takes the answer to a request that was in flight when its client moved here from a thread.
     fn take_relayed(&mut self, id: u64, tag: RequestTag, mut answer: Answer) {
-        let is_client = |socket: &LoopSocket| match &socket.stage {
-            SocketStage::Client(client) => client.client.id == id,
-            SocketStage::New(_) | SocketStage::Parked(_) | SocketStage::Lingering(_) => false,
+        let Some(key) = self.shared.clients.get(id).and_then(|client| client.key_in_loop()) else {
+            return;
         };
-        if let Some((key, _)) = self.sockets.iter().find(|(_, socket)| is_client(socket)) {
+        if matches!(self.sockets[key].stage, SocketStage::Client(_)) {
             self.complete(key, tag, answer.for_one_client());
             self.run_filled();
         }
@@ -408,7 +411,8 @@ impl ServingLoop<'_> {
                 // The system will report new bytes, but it reports the end of the stream only once.
                 socket.is_readable = may_have_more || socket.has_hung_up;
                 client.connection.filled(len);
-                client.client.traffic.add_input(len);
+                client.client.add_received(len);
+                self.traffic.add_input(len);
                 client.client.rests.store(false, Ordering::Relaxed);
                 if client.busy.is_none() {
                     client.busy = Some(self.shared.clients.busy());
@@ -492,7 +496,7 @@ impl ServingLoop<'_> {
             let next = client.connection.next_overlapping(&view, &|| coalescer.lock(), id);
             // Do this before anything that waits: an unauthenticated connection may be closed at
             // any time.
-            socket.login_guard.take_if(|_| client.connection.profile().is_authenticated);
+            socket.login_guard.take_if(|guard| guard.follow_client(client.connection.profile()));
             let is_cancellable = client.connection.profile().cancels_on_close;
             match next {
                 _ if is_cancellable && client.client.watch_socket(&socket.stream).is_err() => {

@@ -5,11 +5,11 @@
 //! browsers then get a thread of the pool, as do connections to a separate `--http` address. This
 //! file also has the time-outs for slow clients, and the clean-up when a client leaves.
 
-use std::io::{self, ErrorKind, Read, Write};
+use std::io::{self, ErrorKind, IoSlice, Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::os::fd::AsFd;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use nodesync_base::types::error_replies::TLS_ONLY;
 use nodesync_client::tls::{self, Peek, Tls, TlsRequirement, Wire};
@@ -20,7 +20,8 @@ use super::view::{ClientView, TurnTime};
 use crate::clients::lingering::close_gently;
 use crate::clients::mailbox::NewSocket;
 use crate::clients::registry::{ConnectedClient, UNIX_PEER};
-use crate::clients::unauthenticated::ConnectionHandle;
+use crate::clients::silence::Progress;
+use crate::clients::unauthenticated::{ConnectionHandle, UnauthenticatedGuard};
 use crate::config::Http;
 use crate::peers::receiver;
 use crate::state::admission::{audit_handshake, is_at_sentinel_port};
@@ -51,9 +52,9 @@ const NO_CLIENT_AUTH: &str =
     "ERR the certificate of a client needs clientAuth in its extendedKeyUsage";
 
 /// Serves a connection until either side ends it.
-pub trait Serve: FnOnce(&Shared, TcpStream, Option<Tls>, SocketAddr) + Send + 'static {}
+pub trait Serve: FnOnce(&Shared, NewSocket) + Send + 'static {}
 
-impl<F: FnOnce(&Shared, TcpStream, Option<Tls>, SocketAddr) + Send + 'static> Serve for F {}
+impl<F: FnOnce(&Shared, NewSocket) + Send + 'static> Serve for F {}
 
 /// Runs `serve` on a thread of the pool. If that thread panics, the node stops.
 ///
@@ -67,9 +68,7 @@ pub fn by_the_pool(
     let for_the_task = Arc::clone(shared);
     let task = move || {
         let watch = PanicWatch(&for_the_task);
-        let NewSocket { stream, tls, address, counted } = new_socket;
-        serve(watch.0, stream, tls, address);
-        drop(counted);
+        serve(watch.0, new_socket);
     };
     shared.pool.run_within(shared.connections.limits().threads, Box::new(task))
 }
@@ -87,23 +86,28 @@ pub fn by_a_web_thread(
     let max = WEB_THREADS_MAX.min(shared.connections.limits().threads / 2);
     let too_many = || io::Error::other(format!("{max} connections speak HTTP already"));
     let counted = shared.clients.web_thread(max).ok_or_else(too_many)?;
-    by_the_pool(shared, new_socket, move |shared: &Shared, stream, tls, address| {
-        serve(shared, stream, tls, address);
+    by_the_pool(shared, new_socket, move |shared: &Shared, new_socket| {
+        serve(shared, new_socket);
         drop(counted);
     })
 }
 
 /// Serves a peer until its stream ends.
-pub fn serve_peer(shared: &Shared, stream: TcpStream, tls: Option<Tls>, address: SocketAddr) {
+pub fn serve_peer(shared: &Shared, new_socket: NewSocket) {
+    let NewSocket { stream, tls, address, counted: _counted, login_guard } = new_socket;
     let stream = Arc::new(stream);
     let _registered = shared.stop.register(&stream);
-    let place = ConnectionHandle::Socket { stream: Arc::downgrade(&stream), tell: false };
-    let login_guard = shared.connections.await_login(Instant::now(), address.ip(), place);
+    let login_guard = login_guard.unwrap_or_else(|| shared.connections.await_login(address.ip()));
+    login_guard
+        .set_handle(ConnectionHandle::Socket { stream: Arc::downgrade(&stream), tell: false });
     receiver::serve(shared, (&stream, tls), address, login_guard);
 }
 
 /// Serves a browser or a scraper until its stream ends.
-pub fn serve_web(shared: &Shared, stream: TcpStream, tls: Option<Tls>, address: SocketAddr) {
+pub fn serve_web(shared: &Shared, new_socket: NewSocket) {
+    let NewSocket { stream, tls, address, counted: _counted, login_guard } = new_socket;
+    // HTTP has its own limits.
+    drop(login_guard);
     let stream = Arc::new(stream);
     let _registered = shared.stop.register(&stream);
     web::serve(shared, &stream, tls, address);
@@ -125,12 +129,8 @@ pub fn speaks_first(shared: &Shared) -> bool {
 }
 
 /// Serves a connection to the address of `--http`.
-pub fn serve_own_web(
-    shared: &Shared,
-    stream: TcpStream,
-    mut tls: Option<Tls>,
-    address: SocketAddr,
-) {
+pub fn serve_own_web(shared: &Shared, new_socket: NewSocket) {
+    let NewSocket { stream, mut tls, address, counted: _counted, .. } = new_socket;
     let stream = Arc::new(stream);
     let _registered = shared.stop.register(&stream);
     let waiting = web::waiting(shared, &stream, address.ip());
@@ -198,17 +198,49 @@ fn note_refusal(shared: &Shared, address: SocketAddr, error: &io::Error) {
     }
 }
 
-/// Performs the TLS handshake, if the first byte begins one. `limit` makes the guard that ends a
-/// handshake that takes too long. The socket must be blocking.
+/// A blocking socket that reports the progress of a TLS handshake. Thousands of threads may compute
+/// handshakes at once, and the wait for a processor is not the client's silence.
+struct HandshakeSocket<'a> {
+    socket: &'a TcpStream,
+    login_guard: &'a UnauthenticatedGuard,
+}
+
+impl Read for &HandshakeSocket<'_> {
+    fn read(&mut self, bytes: &mut [u8]) -> io::Result<usize> {
+        self.login_guard.set_awaits_bytes(true);
+        let result = { self.socket }.read(bytes);
+        self.login_guard.set_awaits_bytes(false);
+        result
+    }
+}
+
+impl Write for &HandshakeSocket<'_> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.write_vectored(&[IoSlice::new(bytes)])
+    }
+
+    fn write_vectored(&mut self, records: &[IoSlice<'_>]) -> io::Result<usize> {
+        // The node writes nothing before it has the whole hello.
+        self.login_guard.advance(Progress::Handshaking);
+        { self.socket }.write_vectored(records)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+/// Waits for the first byte, and performs the TLS handshake if that byte begins one. The socket
+/// must be blocking.
 ///
 /// # Errors
 /// The errors of the socket.
-pub fn shake_hands<L>(
+pub fn shake_hands(
     shared: &Shared,
-    socket: &TcpStream,
+    socket: &Arc<TcpStream>,
     tls: &mut Option<Tls>,
     address: SocketAddr,
-    limit: impl FnOnce() -> L,
+    login_guard: &mut Option<UnauthenticatedGuard>,
 ) -> io::Result<()> {
     let mut first = [0];
     while let Err(error) = socket.peek(&mut first) {
@@ -219,9 +251,17 @@ pub fn shake_hands<L>(
     if first[0] != tls::FIRST_BYTE {
         return Ok(());
     }
+    socket.set_read_timeout(None)?;
     *tls = Some(shared.credentials.accept_tls()?);
-    let _limited = limit();
-    let shaken = Wire::new(socket, tls).shake();
+    // A handshake must end in time, also on a node without a password.
+    let login_guard =
+        &*login_guard.get_or_insert_with(|| shared.connections.await_login(address.ip()));
+    login_guard
+        .set_handle(ConnectionHandle::Socket { stream: Arc::downgrade(socket), tell: false });
+    login_guard.advance(Progress::HelloBegun);
+    let shaken = Wire::new(&HandshakeSocket { socket, login_guard }, tls).shake();
+    login_guard.advance(if shaken.is_ok() { Progress::Secured } else { Progress::Closing });
+    login_guard.set_awaits_bytes(true);
     shaken.inspect_err(|error| note_refusal(shared, address, error))
 }
 

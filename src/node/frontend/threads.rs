@@ -18,7 +18,7 @@ use std::os::fd::AsFd;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use nodesync_base::clock::Now;
 use nodesync_client::tls::{Tls, Wire};
@@ -36,10 +36,11 @@ use crate::clients::eviction::ClientReservation;
 use crate::clients::lingering::close_gently;
 use crate::clients::mailbox::{MovedClient, NewSocket};
 use crate::clients::registry::ConnectedClient;
+use crate::clients::silence::Progress;
 use crate::clients::unauthenticated::{ConnectionHandle, TOO_MANY_CLIENTS, UnauthenticatedGuard};
 use crate::peers::receiver;
 use crate::state::admission::{
-    admit, certified_names, is_certified, is_crowded, starts_unauthenticated,
+    admit, certified_names, guard_without_slot, is_crowded, may_stay_silent,
 };
 use crate::state::shared::Shared;
 use crate::threading::waiter::Waiter;
@@ -54,7 +55,8 @@ const LOOK_INTERVAL: Duration = Duration::from_millis(50);
 const LONG_WAIT: Duration = Duration::from_millis(1);
 
 /// Serves a client or a peer until either side ends the connection.
-pub fn serve(shared: &Shared, stream: TcpStream, mut tls: Option<Tls>, address: SocketAddr) {
+pub fn serve(shared: &Shared, new_socket: NewSocket) {
+    let NewSocket { stream, mut tls, address, counted: _counted, mut login_guard } = new_socket;
     let socket = Arc::new(stream);
     // Register the socket, so that a stop ends a read or a write of this thread.
     let _registered = shared.stop.register(&socket);
@@ -62,21 +64,17 @@ pub fn serve(shared: &Shared, stream: TcpStream, mut tls: Option<Tls>, address: 
     if is_crowded(shared) {
         let _ = stream.set_read_timeout(Some(FIRST_BYTE_TIMEOUT));
     }
-    let place = |tell| ConnectionHandle::Socket { stream: Arc::downgrade(&socket), tell };
-    let register = |tell| shared.connections.await_login(Instant::now(), address.ip(), place(tell));
-    let mut login_guard = starts_unauthenticated(shared).then(|| register(speaks_first(shared)));
-    // A handshake must end in time, also on a node without a password.
-    let limit = || login_guard.is_none().then(|| register(false));
-    let shaken = shake_hands(shared, stream, &mut tls, address, limit);
-    if is_certified(shared, tls.as_ref()) {
-        login_guard = None;
-    }
+    let handle = |tell| ConnectionHandle::Socket { stream: Arc::downgrade(&socket), tell };
+    login_guard.iter().for_each(|guard| guard.set_handle(handle(speaks_first(shared))));
+    let shaken = shake_hands(shared, &socket, &mut tls, address, &mut login_guard);
+    login_guard.take_if(|_| tls.as_ref().is_some_and(|tls| may_stay_silent(shared, tls)));
     let Some(caller) = greet(shared, stream, &mut tls, address, shaken) else { return };
     match caller {
         Caller::Client => {}
         Caller::Peer => {
-            drop(login_guard);
-            return receiver::serve(shared, (stream, tls), address, register(false));
+            let guard = login_guard.unwrap_or_else(|| shared.connections.await_login(address.ip()));
+            guard.set_handle(handle(false));
+            return receiver::serve(shared, (stream, tls), address, guard);
         }
         Caller::Web => {
             drop(login_guard);
@@ -91,13 +89,9 @@ pub fn serve(shared: &Shared, stream: TcpStream, mut tls: Option<Tls>, address: 
         let _ = close_gently(&socket);
         return;
     };
-    match &login_guard {
-        Some(login_guard) if !connection.profile().is_authenticated => {
-            login_guard.set_is_client(true);
-            login_guard.set_tell(wire.tls.is_none());
-        }
-        _ => login_guard = None,
-    }
+    login_guard = login_guard.or_else(|| guard_without_slot(shared, &connection, address));
+    login_guard.take_if(|guard| guard.follow_client(connection.profile()));
+    login_guard.iter().for_each(|guard| guard.set_handle(handle(wire.tls.is_none())));
     client.set_thread(Arc::downgrade(&socket));
     let charge = ClientReservation::new(&shared.clients, &client);
     let (client, waiter) = (&client, Arc::<Waiter>::default());
@@ -120,7 +114,7 @@ pub fn serve(shared: &Shared, stream: TcpStream, mut tls: Option<Tls>, address: 
     let ClientThread { connection, charge, login_guard, .. } = thread;
     // The client may take a while to see the end. Free its memory before that.
     drop((connection, charge));
-    login_guard.iter().for_each(|login_guard| login_guard.set_is_client(false));
+    login_guard.iter().for_each(|guard| guard.advance(Progress::Closing));
     wire.end();
     if let Err(error) = ended.and_then(|()| close_gently(&socket)) {
         log::debug!(target: "NodeSync", "Client {address}: {error}");
@@ -179,7 +173,7 @@ struct ClientThread<'a> {
     inbox: Arc<dyn Inbox>,
     /// The request that is in flight when the client moves to an event loop, and its deadline.
     in_flight: Option<(RequestHandle, Now)>,
-    /// Set until the client has authenticated.
+    /// Set until the client has a client slot.
     login_guard: Option<UnauthenticatedGuard>,
 }
 
@@ -246,11 +240,10 @@ impl ClientThread<'_> {
             in_flight,
             ..
         } = self;
-        let is_unauthenticated = login_guard.is_some();
-        // The loop makes its own memory reservation, and registers an unauthenticated connection
-        // again.
+        login_guard.iter().for_each(|guard| guard.set_awaits_bytes(false));
+        // The loop makes its own memory reservation.
         let held = shared.clients.memory.hold(connection.own_bytes());
-        drop((charge, login_guard));
+        drop(charge);
         let stream = socket.try_clone().and_then(|stream| {
             stream.set_nonblocking(true)?;
             Ok(stream)
@@ -260,15 +253,8 @@ impl ClientThread<'_> {
         let mailbox = match stream {
             Ok(stream) => {
                 let (address, counted) = (client.address, shared.clients.connect());
-                let new_socket = NewSocket { stream, tls, address, counted };
-                let moved = MovedClient {
-                    new_socket,
-                    id: client.id,
-                    connection,
-                    held,
-                    is_unauthenticated,
-                    request,
-                };
+                let new_socket = NewSocket { stream, tls, address, counted, login_guard };
+                let moved = MovedClient { new_socket, id: client.id, connection, held, request };
                 Some(shared.loops.adopt(moved))
             }
             Err(error) => {
@@ -291,9 +277,7 @@ impl ClientThread<'_> {
         let mut view = ClientView { shared: self.shared, client: self.client, turn };
         loop {
             let next = self.connection.next(&view);
-            if self.login_guard.is_some() && self.connection.profile().is_authenticated {
-                self.login_guard = None;
-            }
+            self.login_guard.take_if(|guard| guard.follow_client(self.connection.profile()));
             if self.connection.profile().cancels_on_close {
                 self.client.watch_socket(wire.socket)?;
             }
@@ -355,7 +339,8 @@ impl ClientThread<'_> {
 
     fn filled(&mut self, len: usize) {
         self.connection.filled(len);
-        self.client.traffic.add_input(len);
+        self.client.add_received(len);
+        self.shared.clients.traffic.of_threads.add_input(len);
     }
 
     /// True if the client may move to an event loop for further requests. A client with a read turn
@@ -419,7 +404,7 @@ impl ClientThread<'_> {
         while !output.is_empty() {
             match output.write_to(wire) {
                 Err(error) if error.kind() == ErrorKind::Interrupted => {}
-                written => self.client.traffic.add_output(written?),
+                written => self.shared.clients.traffic.of_threads.add_output(written?),
             }
         }
         self.charge.note_written(&mut self.connection);

@@ -29,7 +29,7 @@ use nodesync_service::{
 };
 use nodesync_store::{ReaderJob, Store};
 
-use crate::clients::registry::{Blocked, ConnectedClient};
+use crate::clients::registry::ConnectedClient;
 use crate::search::queries;
 use crate::server_commands::{self, members, migrate, sentinel};
 use crate::state::pubsub;
@@ -261,15 +261,12 @@ impl WakeUps for ClientView<'_> {
     }
 
     fn end_wait(&self) {
-        *self.client.blocked.lock() = Blocked::No;
+        self.client.end_block();
         self.shared.core.waits.remove(self.client);
     }
 
     fn unblocked(&self) -> Option<UnblockMode> {
-        match *self.client.blocked.lock() {
-            Blocked::Ended(how) => Some(how),
-            Blocked::No | Blocked::Yes => None,
-        }
+        self.client.unblocked()
     }
 }
 
@@ -298,19 +295,15 @@ impl Administration for ClientView<'_> {
 
     fn paused_until(&self, is_write: impl Fn() -> bool) -> Option<Now> {
         let holds = || self.shared.clients.pause.holds(|| self.now(), &is_write);
-        let is_paused = &self.client.is_paused;
         if holds().is_some() {
-            is_paused.store(true, Ordering::Relaxed);
+            self.client.set_paused(true);
             // The thread that ends the pause wakes only clients with this flag. So check the pause
             // again after setting the flag.
             if let Some(until) = holds() {
                 return Some(until);
             }
         }
-        // The value is nearly always the same: then do not write to the shared cache line.
-        if is_paused.load(Ordering::Relaxed) {
-            is_paused.store(false, Ordering::Relaxed);
-        }
+        self.client.set_paused(false);
         None
     }
 

@@ -131,6 +131,10 @@ kinds! {
     ArchiveGap: "archive_gap", Warning;
     /// A member has answered `OOM` within five minutes, but no memory is full now.
     MemoryWasFull: "memory_was_full", Warning;
+    /// A member has reached `maxclients`, so it refuses further clients.
+    MaxclientsReached: "maxclients_reached", Warning;
+    /// A user has reached `maxclients-per-user` at a member.
+    UserMaxclientsReached: "user_maxclients_reached", Warning;
     /// A member's resident memory exceeds 90 % of what its process may use.
     ResidentMemoryHigh: "resident_memory_high", Warning;
     /// A member's disk has no headroom for new data.

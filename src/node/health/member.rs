@@ -12,7 +12,7 @@ use nodesync_base::types::{UnixTime, counted, date, size};
 
 use super::condition::{Condition, ConditionKind as Kind, ReadyCheck};
 use super::report::{PeerReport, Report};
-use super::{credentials, leader, settings};
+use super::{clients, credentials, leader, settings};
 
 /// A member that lags behind the leader by more than this raises a condition.
 const LAG_MS_MAX: u64 = 1000;
@@ -70,6 +70,8 @@ pub fn of_itself(report: &Report, may_catch_up: bool) -> Vec<Condition> {
         damage,
         memory,
         resident_memory,
+        clients::full_node,
+        clients::full_user,
         index_memory,
         index_failures,
         index_builds,

@@ -15,6 +15,7 @@
 //! | `report`, `group_report` | INFO, parsed |
 //! | `condition` | the kinds of conditions, their severities, and the checks of `/readyz` |
 //! | [`member`] | the rules for one member |
+//! | `clients` | the rules for a member that refuses clients |
 //! | `leader` | the further rules for the member that leads |
 //! | `settings` | the rules for a member's settings and for Redis's files |
 //! | `credentials` | the rules for nodes with a wrong peer secret or certificate |
@@ -22,6 +23,7 @@
 //! | `redis_replicas` | the replicas of Redis, and the rule for a kept one |
 //! | `merge` | one line for a fact that several members report |
 
+mod clients;
 mod condition;
 mod credentials;
 pub mod group;

@@ -9,8 +9,17 @@ use nodesync_base::types::groups::SlotSet;
 use super::group_report::{GroupReport, slots};
 
 /// The sections of INFO from which the conditions follow.
-pub const SECTIONS: [&str; 8] =
-    ["server", "memory", "persistence", "replication", "raft", "eventual", "groups", "tiering"];
+pub const SECTIONS: [&str; 9] = [
+    "server",
+    "clients",
+    "memory",
+    "persistence",
+    "replication",
+    "raft",
+    "eventual",
+    "groups",
+    "tiering",
+];
 
 /// The fields of one node's INFO.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -18,8 +18,9 @@ use nodesync_raft::wire::handshake::{self, Credentials, Dialer, HandshakeError, 
 
 use super::dial::{HANDSHAKE_TIMEOUT, nonce, read_message, refuse};
 use crate::clients::mailbox::{MovedClient, NewSocket};
+use crate::clients::silence::Progress;
 use crate::config::{Config, PeerAddress};
-use crate::state::admission::admit;
+use crate::state::admission::{admit, guard_without_slot};
 use crate::state::groups_thread::{LinkNews, Linked};
 use crate::state::peer_secrets::PeerSecrets;
 use crate::state::shared::Shared;
@@ -139,17 +140,13 @@ pub fn hand_over(
     stream.set_nonblocking(true)?;
     let wire = &mut Wire::new(&stream, &mut tls);
     if let Some((client, connection)) = admit(shared, stream.as_fd(), wire, address, None) {
-        let new_socket = NewSocket { stream, tls, address, counted: shared.clients.connect() };
-        let (id, is_unauthenticated) = (client.id, !connection.profile().is_authenticated);
+        let login_guard = guard_without_slot(shared, &connection, address);
+        // The node has just proved itself, so it gets the time of a handshake for its login.
+        login_guard.iter().for_each(|guard| guard.advance(Progress::Secured));
+        let (id, counted) = (client.id, shared.clients.connect());
+        let new_socket = NewSocket { stream, tls, address, counted, login_guard };
         let (held, request) = (shared.clients.memory.hold(connection.own_bytes()), None);
-        shared.loops.adopt(MovedClient {
-            new_socket,
-            id,
-            connection,
-            held,
-            is_unauthenticated,
-            request,
-        });
+        shared.loops.adopt(MovedClient { new_socket, id, connection, held, request });
     }
     Ok(())
 }

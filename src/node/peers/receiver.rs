@@ -25,6 +25,7 @@ use nodesync_raft::wire::{Frame, FrameReader};
 
 use super::dial::{HANDSHAKE_TIMEOUT, gone, nonce, read_message, refuse};
 use super::group_handshake;
+use crate::clients::silence::Progress;
 use crate::clients::unauthenticated::UnauthenticatedGuard;
 use crate::config::{NO_PEERS, PeerAddress};
 use crate::links::link::LinkNote;
@@ -55,7 +56,7 @@ pub fn serve(
     login_guard: UnauthenticatedGuard,
 ) {
     let (wire, mut claimed) = (&mut Wire::new(stream, &mut tls), None);
-    let (peer, secret) = match accept(shared, wire, &mut claimed) {
+    let (peer, secret) = match accept(shared, wire, &login_guard, &mut claimed) {
         Ok((AcceptedNode::Member(peer), secret)) => (peer, secret),
         Ok((AcceptedNode::Caller(purpose), secret)) => {
             let linked = stream.try_clone().map(|stream| Linked { stream, tls, secret });
@@ -147,10 +148,12 @@ enum AcceptedNode {
 fn accept(
     shared: &Shared,
     wire: &mut Wire<'_, TcpStream>,
+    login_guard: &UnauthenticatedGuard,
     node: &mut Option<NodeId>,
 ) -> io::Result<(AcceptedNode, Secret)> {
     wire.socket.set_write_timeout(Some(HANDSHAKE_TIMEOUT))?;
     let hello = read_message(wire, HANDSHAKE_TIMEOUT)?;
+    login_guard.advance(Progress::Handshaking);
     *node = handshake::claimed_node(&hello);
     if node.is_some_and(|node| shared.links.is_cut(node)) {
         return Err(io::Error::other("the link is cut (DEBUG LINK)"));

@@ -195,6 +195,9 @@ fn apply(shared: &Shared, changes: &Changes) {
     if let Some(level) = setting::LOGLEVEL.changed(changes) {
         log::set_max_level(redis_log_level(&level));
     }
+    if let Some(limits) = setting::MAXCLIENTS_PER_USER.changed(changes) {
+        shared.clients.slots.set_limits(limits.parse().expect("the setting's type has checked it"));
+    }
     if setting::AVAILABILITY_ZONE.is_in(changes) {
         announce_zone(shared);
     }

@@ -299,6 +299,7 @@ fn clients(shared: &Shared, status: &Status, out: &mut String) {
         .limit
         .map_or("none".to_string(), |files| format!("nofile {files}"));
     line(out, "maxclients_lowered_by", limit);
+    client_limits(shared, out);
     line(out, "maxclients_unauthenticated", shared.connections.limits().unauthenticated);
     let unknown = shared.connections.unauthenticated();
     line(out, "unauthenticated_connections", unknown);
@@ -309,6 +310,19 @@ fn clients(shared: &Shared, status: &Status, out: &mut String) {
     line(out, "tracking_clients", shared.core.caches.counts().clients);
     line(out, "cluster_connections", 0);
     line(out, "connections", shared.clients.connections());
+}
+
+/// Whether the node or a user has no client slot left, and who holds the slots then.
+fn client_limits(shared: &Shared, out: &mut String) {
+    let usage = shared.clients.slots.usage();
+    let is_full = usage.taken >= shared.client_slots();
+    // Applications may read INFO too, so it names a user only while an operator needs the name.
+    let top_user = if is_full { usage.top_user } else { usage.top_user_at_limit };
+    let (count, name) = top_user.unwrap_or_default();
+    line(out, "maxclients_reached", yes_or_no(is_full));
+    line(out, "maxclients_users_reached", usage.users_at_limit);
+    line(out, "maxclients_top_user", name);
+    line(out, "maxclients_top_user_clients", count);
 }
 
 fn memory(shared: &Shared, status: &Status, out: &mut String) {
@@ -481,7 +495,9 @@ fn stats(shared: &Shared, _: &Status, out: &mut String) {
     let clients = &shared.clients;
     let errors: u64 = shared.statistics.errors().values().sum();
     line(out, "total_connections_received", clients.accepted.load(Ordering::Relaxed));
-    line(out, "rejected_connections", clients.refused.load(Ordering::Relaxed));
+    let slots = clients.slots.usage();
+    line(out, "rejected_connections", slots.refused_at_maxclients);
+    line(out, "rejected_user_connections", slots.refused_at_user_limit);
     line(out, "oom_refused_commands", clients.refused_for_memory.load(Ordering::Relaxed));
     defrag(shared, out);
     line(out, "expired_keys", shared.store.counters.expired());
@@ -489,7 +505,7 @@ fn stats(shared: &Shared, _: &Status, out: &mut String) {
     line(out, "evicted_clients", clients.memory.evicted.load(Ordering::Relaxed));
     line(out, "total_commands_processed", shared.statistics.calls());
     line(out, "instantaneous_ops_per_sec", shared.statistics.per_second());
-    let net_bytes = clients.net_bytes();
+    let net_bytes = clients.traffic.sum();
     line(out, "total_net_input_bytes", net_bytes.input);
     line(out, "total_net_output_bytes", net_bytes.output);
     let (hits, misses) = shared.statistics.lookups();

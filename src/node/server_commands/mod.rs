@@ -69,10 +69,8 @@ pub fn answer(shared: &Shared, client: &Arc<ConnectedClient>, request: &NodeRequ
             shared.scripts.function_stats(shared.clock.now(), &shared.store.libraries())
         }
         NodeRequest::ClientList(filter) => {
-            let is_wanted = |listed: &&Arc<ConnectedClient>| listed.matches(filter, client);
-            let listed = clients.list();
-            let lines = listed.iter().filter(is_wanted).map(|listed| client_line(listed, client));
-            Reply::Verbatim(lines.collect())
+            let listed = clients.find(filter, client);
+            Reply::Verbatim(listed.iter().map(|listed| client_line(listed, client)).collect())
         }
         NodeRequest::ClientInfo => Reply::Verbatim(client_line(client, client)),
         NodeRequest::Kill { victims, is_one } => match clients.kill(client, victims) {

@@ -139,6 +139,8 @@ pub struct UserWatch {
     /// The number of remaining checks. One is not enough: a connection may have subscribed with its
     /// old rights, and not have registered that yet.
     checks_left: u8,
+    /// The users at the end of the latest series of checks.
+    checked: Arc<Users>,
     /// The warning about `--requirepass` that applies, and that the log has shown already.
     password_warning: Option<&'static str>,
     /// The time at which the node has caught up, and clients have begun to wait for its password.
@@ -165,10 +167,27 @@ impl UserWatch {
         }
         if self.checks_left > 0 {
             self.checks_left -= 1;
-            let (users, clients) = (users.get(), shared.clients.list());
-            let ended = clients.iter().filter(|client| client.latest().1.is_ended_by(&users));
-            ended.for_each(|client| client.evict());
+            let users = users.get();
+            if self.may_end_clients(shared, &users) {
+                let clients = shared.clients.list();
+                let ended = clients.iter().filter(|client| client.latest().1.is_ended_by(&users));
+                ended.for_each(|client| client.evict());
+            }
+            if self.checks_left == 0 {
+                self.checked = users;
+            }
         }
+    }
+
+    /// True if a user that has clients has changed. Only then must the clients be visited.
+    fn may_end_clients(&self, shared: &Shared, users: &Users) -> bool {
+        let has_changed = |name: &str| match (self.checked.get(name), users.get(name)) {
+            (Some(former), Some(user)) => !Arc::ptr_eq(&former, &user),
+            _ => true,
+        };
+        // An unauthenticated connection counts for no user, but acts as `default`.
+        has_changed(Users::DEFAULT)
+            || shared.clients.slots.users().iter().any(|name| has_changed(name))
     }
 
     /// True while the users may lack an edit of the node's password. The node's first clients would

@@ -1,8 +1,8 @@
 //! Decides whether a new socket may become a client, and creates that client's `Connection`.
 //!
-//! A node has connection slots for `maxclients` clients, and a few more for its peers, which must
-//! always get in. When the slots are taken, an unauthenticated connection is closed for the new
-//! one, or the new one is refused.
+//! A node has descriptors for `maxclients` clients, and a few more for its peers, which must always
+//! get in. Without a free one it closes silent connections, or lets the new one wait. Whether a
+//! client may stay is decided at its login (`nodesync_protocol::server::client_slots`).
 //!
 //! The file also finds the names by which a TLS certificate logs a client in, and records wrong
 //! passwords and failed handshakes.
@@ -12,17 +12,21 @@ use std::net::{IpAddr, SocketAddr};
 use std::os::fd::BorrowedFd;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::time::{Duration, Instant};
 
 use nodesync_client::tls::Tls;
 use nodesync_commands::table::excerpt;
-use nodesync_protocol::{AuditEvent, AuditKind, setting};
+use nodesync_protocol::{AuditEvent, AuditKind, ClientSlot, SlotRefusal, setting};
 use nodesync_service::Connection;
 use socket2::SockRef;
 
 use super::shared::Shared;
 use crate::clients::descriptors::RESERVED;
 use crate::clients::registry::ConnectedClient;
-use crate::clients::unauthenticated::TOO_MANY_CLIENTS;
+use crate::clients::unauthenticated::{TOO_MANY_CLIENTS, UnauthenticatedGuard};
+
+/// The time between two looks of a listener that waits for a free descriptor.
+const ROOM_POLL: Duration = Duration::from_millis(2);
 
 impl Shared {
     /// The number of clients that may be connected at a time.
@@ -37,6 +41,18 @@ impl Shared {
         self.maxclients().saturating_sub(self.groups.links.load(Ordering::Relaxed)).max(1)
     }
 
+    /// The most connections of clients and peers at a time. It does not follow a lowered
+    /// `maxclients`: the clients that stay would then shut peers and operators out.
+    fn connections_max(&self) -> usize {
+        let links = self.groups.links.load(Ordering::Relaxed);
+        self.connections.limits().clients.saturating_sub(links).max(1) + RESERVED
+    }
+
+    /// The number of connections that the peers may have opened, with a predecessor of each.
+    fn peer_connections(&self) -> usize {
+        2 * self.config.peers.len()
+    }
+
     /// True if a client needs a password.
     pub fn needs_login(&self) -> bool {
         self.config.password.is_some() || self.store.users().get().need_login(None)
@@ -47,6 +63,34 @@ impl Shared {
         self.clients.wrong_passwords.fetch_add(1, Ordering::Relaxed);
         self.log_limiter.warn(&format!("Wrong password from a client at {address}"));
     }
+}
+
+/// Waits until the node can serve another connection. False if no connection is about to end.
+///
+/// Later connections wait in the listener's backlog meanwhile, where their time does not run.
+pub fn await_room(shared: &Shared) -> bool {
+    loop {
+        // Read this first: a connection that ends in between then shows as free room.
+        let transient = shared.connections.transient();
+        if shared.clients.connections() < shared.connections_max()
+            && shared.connections.has_room_for_login(shared.gauge.limit())
+        {
+            return true;
+        }
+        shared.connections.close_silent_for_room(Instant::now());
+        if transient == 0 || shared.stop.wait_for(ROOM_POLL) {
+            return false;
+        }
+    }
+}
+
+/// Tracks a client that has come without a guard as unauthenticated, unless it has a client slot.
+pub fn guard_without_slot(
+    shared: &Shared,
+    connection: &Connection,
+    address: SocketAddr,
+) -> Option<UnauthenticatedGuard> {
+    (!connection.profile().has_slot).then(|| shared.connections.await_login(address.ip()))
 }
 
 /// True if a new connection must be tracked as unauthenticated until it has logged in.
@@ -61,10 +105,14 @@ pub fn certified_names(shared: &Shared, tls: Option<&Tls>) -> Option<Vec<String>
     (!shared.credentials.is_server_only(tls)).then_some(names)
 }
 
-/// True if a connection's certificate will log it in, so that it may stay silent like any client.
-pub fn is_certified(shared: &Shared, tls: Option<&Tls>) -> bool {
-    let Some(names) = certified_names(shared, tls) else { return false };
-    shared.store.users().get().first_enabled(&names).is_some() && !is_crowded(shared)
+/// True if a connection has finished its TLS handshake and needs no AUTH, so that it may stay silent
+/// like any client.
+pub fn may_stay_silent(shared: &Shared, tls: &Tls) -> bool {
+    let is_certified = || {
+        let names = certified_names(shared, Some(tls));
+        names.is_some_and(|names| shared.store.users().get().first_enabled(&names).is_some())
+    };
+    !tls.is_handshaking() && !is_crowded(shared) && (!shared.needs_login() || is_certified())
 }
 
 /// Records a failed handshake in the audit log. `context` names its protocol.
@@ -81,9 +129,9 @@ pub fn audit_handshake(
 }
 
 /// True if a new connection must send its first byte soon. Beyond `--maxclients`, the remaining
-/// slots are for peers, and silent connections must not take them.
+/// descriptors are for peers and operators, and silent connections must not take them.
 pub fn is_crowded(shared: &Shared) -> bool {
-    shared.clients.connections() > shared.client_slots()
+    shared.clients.connections() > shared.client_slots() + shared.peer_connections()
 }
 
 /// True if a connection has come to `--sentinel-port`.
@@ -103,22 +151,9 @@ pub fn admit(
     address: SocketAddr,
     certified_names: Option<Vec<String>>,
 ) -> Option<(Arc<ConnectedClient>, Connection)> {
-    let max = shared.client_slots();
-    // Slots beyond `max` are for peers, which have up to two connections each. Unauthenticated
-    // connections are closed when a peer needs a slot, but other connections stay. So if the
-    // staying ones use the peers' slots, admit no client, even if fewer than `max` are registered.
-    let giving_way = shared.connections.unauthenticated();
-    let staying = shared.clients.connections().saturating_sub(giving_way);
-    let is_full = staying > max + 2 * shared.config.peers.len();
-    let max = if is_full { 0 } else { max };
-    let mut client = shared.clients.enter(address, max);
-    // Close a client that has not authenticated, and give its slot to the new client. The closed
-    // one leaves in a moment.
-    if client.is_none() && !is_full && shared.connections.evict_for_a_client() {
-        client = shared.clients.enter(address, max + RESERVED);
-    }
+    let client = shared.clients.enter(address, shared.connections_max());
     if client.is_none() {
-        shared.clients.refused.fetch_add(1, Ordering::Relaxed);
+        shared.clients.slots.refuse(&SlotRefusal::NodeFull);
         let _ = stream.write(TOO_MANY_CLIENTS);
     }
     client.map(|client| {
@@ -127,6 +162,18 @@ pub fn admit(
             new_connection(shared, &client, is_at_sentinel_port(shared, socket), certified_names);
         (client, connection)
     })
+}
+
+/// The number of client slots, without those whose descriptors other connections hold: browsers,
+/// and clients that need no login and have not sent a byte yet.
+fn usable_client_slots(shared: &Shared) -> usize {
+    if !is_crowded(shared) {
+        return shared.client_slots();
+    }
+    let staying = shared.clients.connections().saturating_sub(shared.connections.transient());
+    // The new client may be among them.
+    let expected = shared.clients.slots.usage().taken + shared.peer_connections() + 1;
+    shared.client_slots().saturating_sub(staying.saturating_sub(expected))
 }
 
 /// The connection of a newly registered client.
@@ -147,5 +194,7 @@ pub fn new_connection(
         connection.state_mut().node.clock = shared.core.time();
         connection.state_mut().certify(names);
     }
+    let slot = ClientSlot::new(&shared.clients.slots, usable_client_slots(shared));
+    connection.state_mut().limit_by(slot);
     connection
 }

@@ -5,19 +5,24 @@
 //! to log in or to finish a handshake, and HTTP connections that have yet to send a request.
 
 use std::net::IpAddr;
-use std::sync::atomic::Ordering;
 use std::time::Instant;
 
-use crate::clients::descriptors::ConnectionLimits;
+use crate::clients::descriptors::{ConnectionLimits, RESERVED};
+use crate::clients::silence::Pressure;
 use crate::clients::unauthenticated::{
     ConnectionHandle, UnauthenticatedConnections, UnauthenticatedGuard,
 };
+
+/// The memory of the process that each connection in its login needs. TLS may buffer 64 KB of a
+/// handshake, so those connections take at most a quarter of the memory.
+const PROCESS_BYTES_PER_LOGIN: u64 = 256 << 10;
 
 /// The limits on connections, and the unauthenticated connections.
 pub struct ConnectionSlots {
     limits: ConnectionLimits,
     awaiting_login: UnauthenticatedConnections,
     awaiting_http_request: UnauthenticatedConnections,
+    http_waiting_max: usize,
 }
 
 impl ConnectionSlots {
@@ -28,12 +33,11 @@ impl ConnectionSlots {
         http_waiting_max: usize,
         has_open_discovery: bool,
     ) -> ConnectionSlots {
-        let max = limits.unauthenticated;
         ConnectionSlots {
             limits,
-            awaiting_login: UnauthenticatedConnections::new(max)
-                .with_open_discovery(has_open_discovery),
-            awaiting_http_request: UnauthenticatedConnections::new(http_waiting_max.min(max)),
+            awaiting_login: UnauthenticatedConnections::new(has_open_discovery),
+            awaiting_http_request: UnauthenticatedConnections::new(false),
+            http_waiting_max: http_waiting_max.min(limits.unauthenticated).max(1),
         }
     }
 
@@ -43,23 +47,29 @@ impl ConnectionSlots {
     }
 
     /// Tracks a connection until it has authenticated. The caller then drops the result.
-    pub fn await_login(
-        &self,
-        now: Instant,
-        address: IpAddr,
-        place: ConnectionHandle,
-    ) -> UnauthenticatedGuard {
-        self.awaiting_login.register(now, address, place)
+    pub fn await_login(&self, address: IpAddr) -> UnauthenticatedGuard {
+        self.awaiting_login.register(address)
     }
 
     /// Tracks an HTTP connection until its request has arrived. The caller then drops the result.
+    /// Each such connection has a thread, so the oldest gives way if too many wait.
     pub fn await_http_request(
         &self,
-        now: Instant,
         address: IpAddr,
-        place: ConnectionHandle,
+        handle: ConnectionHandle,
     ) -> UnauthenticatedGuard {
-        self.awaiting_http_request.register(now, address, place)
+        let guard = self.awaiting_http_request.register(address);
+        guard.set_handle(handle);
+        self.awaiting_http_request.close_oldest_beyond(self.http_waiting_max);
+        guard
+    }
+
+    /// True if a process with this much memory can begin another login.
+    pub fn has_room_for_login(&self, process_bytes: u64) -> bool {
+        let within_memory = usize::try_from(process_bytes / PROCESS_BYTES_PER_LOGIN);
+        let max = within_memory.unwrap_or(usize::MAX).max(self.limits.unauthenticated);
+        // An unauthenticated connection that claims to be a peer gets a thread.
+        self.awaiting_login.count_open() < max.min(self.limits.threads / 4).max(1)
     }
 
     /// The number of connections that have yet to authenticate.
@@ -77,24 +87,30 @@ impl ConnectionSlots {
         self.awaiting_login() + self.awaiting_http_request()
     }
 
+    /// The number of descriptors that unauthenticated connections hold, and will give back or keep
+    /// as clients within seconds.
+    pub fn transient(&self) -> usize {
+        self.awaiting_login.count_open() + self.awaiting_http_request.count_open()
+    }
+
     /// The number of unauthenticated connections that the node has closed.
     pub fn closed_unauthenticated(&self) -> u64 {
-        let both = [&self.awaiting_login, &self.awaiting_http_request];
-        both.iter().map(|kind| kind.closed.load(Ordering::Relaxed)).sum()
+        self.awaiting_login.closed() + self.awaiting_http_request.closed()
     }
 
-    /// Closes one unauthenticated connection, if there is any. HTTP connections go first.
-    pub fn evict_for_a_peer(&self) {
-        _ = self.awaiting_http_request.evict_one() || self.awaiting_login.evict_one();
+    /// Closes some silent connections, because the node cannot accept another one.
+    pub fn close_silent_for_room(&self, now: Instant) {
+        for table in [&self.awaiting_http_request, &self.awaiting_login] {
+            table.close_silent(now, Pressure::Exhausted, RESERVED / 2);
+        }
     }
 
-    /// Closes a client that has not authenticated. False if there is none to close.
-    pub fn evict_for_a_client(&self) -> bool {
-        self.awaiting_login.evict_for_a_client()
-    }
-
-    /// Closes the connections that have not authenticated in time. Returns their addresses.
+    /// Closes the connections that have not authenticated in time, and returns their addresses.
+    /// Also closes silent ones beyond the share of unauthenticated connections.
     pub fn close_overdue_logins(&self, now: Instant) -> Vec<IpAddr> {
-        self.awaiting_login.close_overdue(now)
+        let overdue = self.awaiting_login.close_overdue(now);
+        let excess = self.awaiting_login.count_open().saturating_sub(self.limits.unauthenticated);
+        self.awaiting_login.close_silent(now, Pressure::AboveShare, excess);
+        overdue
     }
 }

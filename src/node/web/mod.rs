@@ -91,7 +91,7 @@ impl Response {
 /// Registers a connection that waits for a request. If too many wait, closes the oldest.
 pub fn waiting(shared: &Shared, socket: &Arc<TcpStream>, address: IpAddr) -> UnauthenticatedGuard {
     let place = ConnectionHandle::Socket { stream: Arc::downgrade(socket), tell: false };
-    shared.connections.await_http_request(Instant::now(), address, place)
+    shared.connections.await_http_request(address, place)
 }
 
 /// Serves a connection until either side ends it.

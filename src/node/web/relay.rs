@@ -14,7 +14,8 @@ use rustix::io::Errno;
 
 use super::frames::{self, BINARY, CloseCode, PONG, WebSocketDecoder};
 use super::relayed::RelayedClient;
-use crate::clients::unauthenticated::{LOGIN_TIMEOUT, UnauthenticatedGuard};
+use crate::clients::silence::LOGIN_TIMEOUT;
+use crate::clients::unauthenticated::UnauthenticatedGuard;
 
 /// The size of one read.
 const READ_BYTES: usize = 64 << 10;
@@ -43,7 +44,7 @@ pub fn run(
     let mut relay = Relay { wire, session, frames, buffer, requests, replies, has_ended: false };
     let login_by = Instant::now() + LOGIN_TIMEOUT;
     loop {
-        login_guard.take_if(|_| session.is_authenticated());
+        login_guard.take_if(|_| session.has_slot());
         if login_guard.is_some() && Instant::now() > login_by {
             return Err(ErrorKind::TimedOut.into());
         }

@@ -26,6 +26,8 @@ pub struct RelayedClient {
     client: Option<Arc<ConnectedClient>>,
     /// True if the client was logged in without a password.
     pub began_open: bool,
+    /// True if the client has also got a client slot at once.
+    pub began_with_slot: bool,
     /// Each end of the pair takes a descriptor, so each counts as a connection.
     _counted: CountGuard,
 }
@@ -48,30 +50,30 @@ impl RelayedClient {
         // here.
         let Some((client, connection)) = admit(shared, socket.as_fd(), &mut far, address, None)
         else {
-            return Ok(RelayedClient { stream, client: None, began_open: false, _counted });
+            let (began_open, began_with_slot) = (false, false);
+            return Ok(RelayedClient {
+                stream,
+                client: None,
+                began_open,
+                began_with_slot,
+                _counted,
+            });
         };
         let began_open = connection.profile().is_authenticated;
+        let began_with_slot = connection.profile().has_slot;
         // A loop only reads, writes, peeks and shuts down, which every stream socket can do.
         let far = TcpStream::from(OwnedFd::from(far));
         let counted = shared.clients.connect();
-        let new_socket = NewSocket { stream: far, tls: None, address, counted };
         // An adopted client is never taken for a peer or a browser, whatever its first bytes are.
         // Until its login, the relay itself counts as an unauthenticated connection.
-        let (id, is_unauthenticated) = (client.id, false);
+        let new_socket = NewSocket { stream: far, tls: None, address, counted, login_guard: None };
         let (held, request) = (shared.clients.memory.hold(connection.own_bytes()), None);
-        shared.loops.adopt(MovedClient {
-            new_socket,
-            id,
-            connection,
-            held,
-            is_unauthenticated,
-            request,
-        });
-        Ok(RelayedClient { stream, client: Some(client), began_open, _counted })
+        shared.loops.adopt(MovedClient { new_socket, id: client.id, connection, held, request });
+        Ok(RelayedClient { stream, client: Some(client), began_open, began_with_slot, _counted })
     }
 
-    /// True if the client was logged in when its connection last waited.
-    pub fn is_authenticated(&self) -> bool {
-        self.client.as_ref().is_some_and(|client| client.latest().1.is_authenticated)
+    /// True if the client had a client slot when its connection last waited.
+    pub fn has_slot(&self) -> bool {
+        self.client.as_ref().is_some_and(|client| client.latest().1.has_slot)
     }
 }

@@ -45,7 +45,8 @@ pub fn serve(http: &mut HttpConnection<'_>, request: &Request) -> io::Result<()>
     );
     // Until its login, a session has the time limit and the slot of an HTTP connection that waits
     // for a request.
-    let login_guard = (!session.began_open).then(|| waiting(shared, socket, http.address.ip()));
+    let login_guard =
+        (!session.began_with_slot).then(|| waiting(shared, socket, http.address.ip()));
     http.wire.write_all(head.as_bytes())?;
     http.wire.flush()?;
     socket.set_nonblocking(true)?;

@@ -16,7 +16,8 @@ use nodesync_raft::replica::{Input, Status};
 use nodesync_service::{RedisReplicas, RoleReminders, exchange_request_tickets};
 
 use super::defrag;
-use crate::clients::unauthenticated::LOGIN_TIMEOUT;
+use crate::clients::idle::IdleWatch;
+use crate::clients::silence::LOGIN_TIMEOUT;
 use crate::peers::roster::{self, LinkedPeers};
 use crate::process::memory::readable_process_bytes;
 use crate::process::supervisor::StatusLine;
@@ -63,6 +64,7 @@ struct Housekeeper<'a> {
     slow_jobs_at: Instant,
     /// The system's memory limit at that time.
     system_bytes: u64,
+    idle: IdleWatch,
     users: UserWatch,
     policies: PolicyWatch,
     reminders: RoleReminders,
@@ -88,6 +90,7 @@ impl<'a> Housekeeper<'a> {
             ticket: None,
             slow_jobs_at: now,
             system_bytes: shared.gauge.system_limit(),
+            idle: IdleWatch::default(),
             users: UserWatch::default(),
             policies: PolicyWatch::default(),
             reminders: RoleReminders::default(),
@@ -123,7 +126,8 @@ impl<'a> Housekeeper<'a> {
         close_overdue_logins(shared);
         if self.slow_jobs_at.elapsed() >= SLOW_INTERVAL {
             self.slow_jobs_at = Instant::now();
-            close_idle(shared);
+            let timeout = shared.server_info.config.read(setting::TIMEOUT);
+            self.idle.close_idle(&shared.clients, self.slow_jobs_at, timeout);
             wake_replicas(shared);
             tend_memory_each_second(shared, &mut self.system_bytes);
         }
@@ -270,12 +274,4 @@ fn describe_status(shared: &Shared) -> String {
         status.peers.len() + 1,
         shared.store.applied()
     )
-}
-
-/// Closes clients that have been idle for the setting `timeout`, in seconds. 0 means never.
-fn close_idle(shared: &Shared) {
-    let timeout = shared.server_info.config.read(setting::TIMEOUT);
-    if !timeout.is_zero() {
-        shared.clients.close_idle(timeout);
-    }
 }

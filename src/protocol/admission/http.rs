@@ -57,9 +57,10 @@ impl HttpAccess {
         }
         if let Some((name, password)) = login {
             let name = if name.is_empty() { Users::DEFAULT.as_bytes() } else { name };
-            if authenticate(name, password, &mut conn).is_err() {
+            let Ok(user) = authenticate(name, password, &mut conn) else {
                 return HttpAccess::WrongPassword;
-            }
+            };
+            conn.act_as(user, true);
         }
         if !conn.profile.is_authenticated {
             return HttpAccess::Unauthenticated;

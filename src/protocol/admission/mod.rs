@@ -4,7 +4,7 @@
 //! The checks run in the order of Redis's `processCommand`:
 //!
 //! 1. The command exists, and has the right number of arguments.
-//! 2. The client is authenticated, and its ACL user may call the command.
+//! 2. The client is authenticated, and its ACL user may call the command. It has a client slot.
 //! 3. There is memory for the command.
 //! 4. A RESP2 subscriber may call it.
 //!
@@ -38,6 +38,7 @@ use crate::connection::state::ConnState;
 use crate::framing::Protocol;
 use crate::framing::resp::TooLong;
 use crate::server::access::DenialReason;
+use crate::server::client_slots::MAX_CLIENTS_REACHED;
 use crate::server::info::Limits;
 use crate::server::parameters::POLICY;
 
@@ -57,6 +58,8 @@ pub enum AdmissionError<'a> {
     Denied(&'static CommandSpec, Denied<'a>),
     /// The client has not logged in.
     Unauthenticated(&'static CommandSpec),
+    /// The client needs a client slot first: see [`command::take_slot`].
+    NoSlot(&'static CommandSpec),
     /// Any other error, as its reply.
     Other(Reply),
 }
@@ -82,6 +85,7 @@ impl AdmissionError<'_> {
                 }
                 Reply::error("NOAUTH Authentication required.")
             }
+            AdmissionError::NoSlot(_) => Reply::error(MAX_CLIENTS_REACHED),
             AdmissionError::Other(reply) => reply,
         }
     }
@@ -106,6 +110,9 @@ pub fn admit_as<'a>(
     args: Args<'a>,
 ) -> Result<Call<'a>, AdmissionError<'a>> {
     if !conn.profile.is_authenticated && !spec.needs_no_auth() {
+        if conn.is_node_full() {
+            check_slot(conn, spec)?;
+        }
         // Open discovery does not depend on the rights of `default`, who may be disabled.
         if !command::is_open_for_discovery(conn, spec) {
             // The node does not know its users yet. This client may turn out to need no password,
@@ -119,6 +126,9 @@ pub fn admit_as<'a>(
         command::check_port(conn, spec, args)?;
     } else if conn.is_limited {
         check_rights(conn, spec, args)?;
+        if conn.lacks_slot() {
+            check_slot(conn, spec)?;
+        }
     }
     if conn.has_lost_database && !spec.serves_without_database() {
         return Err(no_such_database().into());
@@ -152,6 +162,13 @@ pub fn admit_as<'a>(
         check_values(&call, limits)?;
     }
     Ok(call)
+}
+
+/// Checks that a client without a client slot may call `spec`.
+#[cold]
+fn check_slot<'a>(conn: &ConnState, spec: &'static CommandSpec) -> Result<(), AdmissionError<'a>> {
+    let needs_slot = command::needs_slot(conn, spec, command::TABLE);
+    if needs_slot { Err(AdmissionError::NoSlot(spec)) } else { Ok(()) }
 }
 
 /// Checks the ACL rights of the connection's user.

@@ -17,9 +17,9 @@ use nodesync_commands::table::{
     Args, Reply, ReplyShape, excerpt, integer, syntax_error, users_are_unknown, wrong_count,
 };
 
-use crate::command::modules;
 use crate::command::node_request::NodeRequest;
-use crate::command::spec::{HandlerResponse, HandlerResult};
+use crate::command::spec::{CommandSpec, HandlerResponse, HandlerResult};
+use crate::command::{modules, slot_rules};
 use crate::connection::state::{AclUser, ConnState, MoveNotice, ReplyMode};
 use crate::connection::topics::SubscriptionChange;
 use crate::framing::Protocol;
@@ -160,14 +160,15 @@ pub fn asking(_: Args<'_>, _: &mut ConnState) -> HandlerResult {
 }
 
 /// `AUTH [username] password`; without a name the user is `default`.
-pub fn auth(args: Args<'_>, conn: &mut ConnState) -> HandlerResult {
+pub fn auth(args: Args<'_>, conn: &mut ConnState, table: &'static [CommandSpec]) -> HandlerResult {
     let (user, password) = match args.count() {
         2 if is_open(conn) => return Err(Reply::error(AUTH_WITHOUT_PASSWORD)),
         2 => (Users::DEFAULT.as_bytes(), args.at(1)),
         3 => (args.at(1), args.at(2)),
         _ => return Err(syntax_error()),
     };
-    authenticate(user, password, conn)?;
+    let user = authenticate(user, password, conn)?;
+    slot_rules::log_in(conn, user, table)?;
     status(Reply::OK)
 }
 
@@ -178,8 +179,8 @@ fn is_open(conn: &ConnState) -> bool {
     default.is_some_and(|user| user.accepts_any(node.is_some()))
 }
 
-/// Logs the client in, if the password is right.
-pub fn authenticate(name: &[u8], password: &[u8], conn: &mut ConnState) -> Result<(), Reply> {
+/// The user with this name, if the password is right.
+pub fn authenticate(name: &[u8], password: &[u8], conn: &mut ConnState) -> Result<AclUser, Reply> {
     if !conn.knows_users {
         return authenticate_by_node(name, password, conn);
     }
@@ -206,15 +207,14 @@ pub fn authenticate(name: &[u8], password: &[u8], conn: &mut ConnState) -> Resul
         let text = "WRONGPASS invalid username-password pair or user is disabled.";
         return Err(Reply::error(text));
     };
-    conn.act_as(AclUser::new(name, user), true);
     conn.wrong_passwords = 0;
-    Ok(())
+    Ok(AclUser::new(name, user))
 }
 
 /// Authenticates with the node's own password, while the node does not know its users yet.
 ///
 /// The client may then send health checks. Its connection closes once the node knows the users.
-fn authenticate_by_node(name: &[u8], password: &[u8], conn: &mut ConnState) -> Result<(), Reply> {
+fn authenticate_by_node(name: &[u8], password: &[u8], conn: &ConnState) -> Result<AclUser, Reply> {
     let node = conn.server_info.password_digest();
     let first = Users::default().get(Users::DEFAULT).unwrap_or_default();
     let guess = Password::new(password).digest();
@@ -222,13 +222,12 @@ fn authenticate_by_node(name: &[u8], password: &[u8], conn: &mut ConnState) -> R
         conn.audit_login("auth", "", "LOADING");
         return Err(users_are_unknown());
     }
-    conn.act_as(AclUser::new(Users::DEFAULT, first), true);
-    Ok(())
+    Ok(AclUser::new(Users::DEFAULT, first))
 }
 
 /// `HELLO [2|3 [AUTH username password] [SETNAME name]]`. The role in the reply is always master,
 /// because a client may write to any node. After an error, nothing has changed.
-pub fn hello(args: Args<'_>, conn: &mut ConnState) -> HandlerResult {
+pub fn hello(args: Args<'_>, conn: &mut ConnState, table: &'static [CommandSpec]) -> HandlerResult {
     if conn.profile.protocol == Protocol::Line {
         return Err(Reply::error("ERR HELLO is for RESP clients"));
     }
@@ -259,7 +258,10 @@ pub fn hello(args: Args<'_>, conn: &mut ConnState) -> HandlerResult {
         }
     }
     if let Some((user, password)) = credentials {
-        authenticate(user, password, conn)?;
+        let user = authenticate(user, password, conn)?;
+        slot_rules::log_in(conn, user, table)?;
+    } else {
+        slot_rules::greet(conn, table)?;
     }
     if !conn.profile.is_authenticated && !conn.has_open_discovery() {
         return Err(Reply::error(

@@ -9,6 +9,7 @@
 //! - `admin`: commands for operators and tools
 //! - `catalog`: COMMAND
 //! - `acl`: users; `rights` decides which user may call which command
+//! - `slot_rules`: who gets in at `maxclients`
 //! - `member`, `slots` and `sentinel`: the cluster's members, Raft groups and leader
 //! - `replicaof`, `sync` and `migrate`: replication and transfers with other Redis servers
 //! - `search`: queries of indexes
@@ -48,6 +49,7 @@ mod search;
 mod search_call;
 mod search_config;
 mod sentinel;
+mod slot_rules;
 mod slots;
 mod spec;
 mod step;
@@ -80,6 +82,7 @@ pub use rights::{
 pub use search::variant;
 pub use search_call::{SearchCall, SearchQuery};
 pub(super) use sentinel::{check_port, is_open_for_discovery};
+pub use slot_rules::{needs_slot, take_slot};
 pub use spec::{
     CommandSpec, CommandSpecExt, Handler, HandlerResponse, TransactionStep, WITH_WORDS,
     without_mode,

@@ -15,6 +15,7 @@ use super::topics::Topics;
 use super::tracking::TrackingState;
 use crate::psync::ReplicationOptions;
 use crate::server::audit::AuditedClient;
+use crate::server::client_slots::ClientSlot;
 use crate::server::info::ServerInfo;
 
 /// The fields of a [`ConnState`] that outlast a command.
@@ -24,6 +25,7 @@ pub struct ParkedConn {
     clock: UnixTime,
     profile: Profile,
     is_limited: bool,
+    slot: Option<ClientSlot>,
     knows_users: bool,
     users_revision: u64,
     audited: Option<Arc<AuditedClient>>,
@@ -73,6 +75,7 @@ impl ConnState {
             server_info: _,
             profile: _,
             is_limited: _,
+            slot: _,
             knows_users: _,
             users_revision: _,
             certified_names: _,
@@ -108,6 +111,7 @@ impl ConnState {
             clock: self.node.clock,
             profile: mem::take(&mut self.profile),
             is_limited: self.is_limited,
+            slot: self.slot.take(),
             knows_users: self.knows_users,
             users_revision: self.users_revision,
             audited: self.audited.take(),
@@ -144,6 +148,7 @@ impl ParkedConn {
             node: NodeState { clock: self.clock, ..NodeState::default() },
             profile: self.profile,
             is_limited: self.is_limited,
+            slot: self.slot,
             knows_users: self.knows_users,
             users_revision: self.users_revision,
             certified_names,

@@ -15,7 +15,7 @@ use nodesync_base::types::{
     Consistency, Consumer, Database, EndpointKind, Level, Reserved, TopicKind, User, Users,
 };
 use nodesync_commands::Command;
-use nodesync_commands::table::{Args, excerpt};
+use nodesync_commands::table::{Args, Reply, excerpt};
 use parking_lot::Mutex;
 
 use crate::connection::calls::{CallCounter, CommandStats};
@@ -28,6 +28,7 @@ use crate::framing::resp::RequestLimits;
 use crate::psync::ReplicationOptions;
 use crate::server::access::{AclDenial, DenialReason};
 use crate::server::audit::{AuditEvent, AuditKind, AuditedClient};
+use crate::server::client_slots::{ClientSlot, Headroom, SlotRefusal};
 use crate::server::info::ServerInfo;
 
 /// The prefix of the client name of a [slot-aware](Profile::is_slot_aware) connection.
@@ -52,6 +53,9 @@ pub struct Profile {
     pub user: AclUser,
     /// True if AUTH has succeeded, or if the user accepts any password.
     pub is_authenticated: bool,
+    /// True once the client counts for `maxclients`. Until then, the node limits it as an
+    /// unauthenticated connection.
+    pub has_slot: bool,
     /// True if the client has connected to `--sentinel-port`.
     pub is_at_sentinel_port: bool,
     /// CLIENT SETNAME or HELLO SETNAME; may be empty.
@@ -188,8 +192,10 @@ pub struct ConnState {
     pub server_info: Arc<ServerInfo>,
     /// The part of the state that CLIENT LIST shows.
     pub profile: Profile,
-    /// False if the user may call every command. Then no command needs a check of the rights.
+    /// False if the client may call every command. Then no command needs a check of the rights.
     pub is_limited: bool,
+    /// The client's slot. `None` if no limit applies, as for a script or an HTTP request.
+    pub(crate) slot: Option<ClientSlot>,
     /// False while the node may not have the latest users.
     pub(crate) knows_users: bool,
     /// The revision of the cluster's users that this connection has applied.
@@ -263,6 +269,7 @@ impl ConnState {
             id,
             profile: Profile { consistency: server_info.consistency, ..Profile::default() },
             is_limited: true,
+            slot: None,
             knows_users,
             users_revision,
             certified_names: None,
@@ -345,14 +352,56 @@ impl ConnState {
     }
 
     /// Switches to `user`. With `is_authenticated`, the client needs no further AUTH.
+    ///
+    /// If the limits leave no slot for that user, admission asks again before the next command.
     pub(crate) fn act_as(&mut self, user: AclUser, is_authenticated: bool) {
-        self.is_limited = !user.rights().is_unlimited() || !self.knows_users;
-        self.is_limited |= self.profile.is_at_sentinel_port;
-        let profile = &mut self.profile;
-        if (&profile.user, profile.is_authenticated) != (&user, is_authenticated) {
+        if let Some(slot) = &mut self.slot
+            && (!is_authenticated || slot.take(user.name(), Headroom::default()).is_err())
+        {
+            slot.release_user();
+        }
+        let (profile, has_slot) =
+            (&mut self.profile, self.slot.as_ref().is_some_and(ClientSlot::is_taken));
+        if (&profile.user, profile.is_authenticated, profile.has_slot)
+            != (&user, is_authenticated, has_slot)
+        {
             (profile.user, profile.is_authenticated) = (user, is_authenticated);
+            profile.has_slot = has_slot;
             profile.revision += 1;
         }
+        // Admission checks the port and the slot with the rights, so most clients pay for neither.
+        self.is_limited = !self.profile.user.rights().is_unlimited() || !self.knows_users;
+        self.is_limited |= self.profile.is_at_sentinel_port || self.lacks_slot();
+    }
+
+    /// Switches to `user`, if the limits with this headroom leave a slot for it.
+    pub(crate) fn log_in_within(
+        &mut self,
+        user: AclUser,
+        headroom: Headroom,
+    ) -> Result<(), SlotRefusal> {
+        if let Some(slot) = &mut self.slot {
+            slot.take(user.name(), headroom)?;
+        }
+        self.act_as(user, true);
+        Ok(())
+    }
+
+    /// True if the client is authenticated, but has got no slot for its user.
+    #[inline]
+    pub(crate) fn lacks_slot(&self) -> bool {
+        self.slot.as_ref().is_some_and(|slot| !slot.has_user()) && self.profile.is_authenticated
+    }
+
+    /// True if `maxclients` would refuse an ordinary login of this client.
+    #[cold]
+    pub(crate) fn is_node_full(&self) -> bool {
+        self.slot.as_ref().is_some_and(ClientSlot::is_node_full)
+    }
+
+    /// Counts a refusal for INFO, and returns its reply.
+    pub(crate) fn refuse_slot(&self, refusal: &SlotRefusal) -> Reply {
+        self.slot.as_ref().expect("only a slot refuses").slots().refuse(refusal)
     }
 
     /// True if the node acts as a Sentinel on the port of this connection.
@@ -575,6 +624,13 @@ impl ConnState {
     pub fn certify(&mut self, names: Vec<String>) {
         self.certified_names = Some(names);
         self.log_in_by_certificate();
+    }
+
+    /// Subjects a new connection to `maxclients` and `maxclients-per-user`. Call it after
+    /// [`certify`](Self::certify), or the connection would first count for `default`.
+    pub fn limit_by(&mut self, slot: ClientSlot) {
+        self.slot = Some(slot);
+        self.act_as(self.profile.user.clone(), self.profile.is_authenticated);
     }
 
     /// Gives a new connection its address for the audit log, if the node has such a log.

@@ -13,7 +13,8 @@ use nodesync_base::types::units::TimeUnit::{Micros, Millis, Seconds};
 use super::event_classes::EventClasses;
 use super::setting_kind::COUNT;
 use super::setting_kind::SettingType::{
-    self, Bytes, BytesOrPercent, Events, Number, OneOf, Percentiles, Text, Time, YesNo, Zone,
+    self, Bytes, BytesOrPercent, Events, Number, OneOf, PerUser, Percentiles, Text, Time, YesNo,
+    Zone,
 };
 
 /// A handle for a setting whose value has the type `T`.
@@ -91,6 +92,8 @@ settings! {
         /// The level of the log, by Redis's name. A node begins with that of `--log-level`.
         LOGLEVEL: String =
             ("loglevel", OneOf(&["debug", "verbose", "notice", "warning", "nothing"]), "notice");
+        /// The most clients of each user on this node, such as `200,worker:1000`; 0 for no limit.
+        MAXCLIENTS_PER_USER: String = ("maxclients-per-user", PerUser, "0");
         /// The limit on the memory of all clients. A node begins with `--max-client-memory`.
         MAXMEMORY_CLIENTS: ClientLimit = ("maxmemory-clients", BytesOrPercent, "0");
         /// The limit on the texts of scripts and functions; 0 for none.

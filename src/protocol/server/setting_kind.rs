@@ -7,6 +7,7 @@ use nodesync_base::types::parse_integer;
 use nodesync_base::types::units::{Kilo, TimeUnit, parse_size, parse_time, split_unit};
 
 use super::event_classes::EventClasses;
+use super::user_limits::UserLimits;
 
 /// The longest name of a zone, in bytes. It is the limit on a label's value in Kubernetes.
 const ZONE_BYTES_MAX: usize = 63;
@@ -29,11 +30,13 @@ pub(super) enum SettingType {
     Events,
     /// The name of an availability zone, or nothing.
     Zone,
+    /// Numbers of clients by user, such as `200,worker:1000`.
+    PerUser,
     Text,
 }
 
 use SettingType::{
-    Bytes, BytesOrPercent, Events, Number, OneOf, Percentiles, Text, Time, YesNo, Zone,
+    Bytes, BytesOrPercent, Events, Number, OneOf, PerUser, Percentiles, Text, Time, YesNo, Zone,
 };
 
 pub(super) const COUNT: SettingType = Number(0, i64::MAX);
@@ -51,7 +54,7 @@ impl SettingType {
                 None => value.parse().unwrap_or(i64::MAX),
             },
             Events => EventClasses::parse(value).unwrap_or_default().bits().into(),
-            OneOf(_) | Percentiles | Zone | Text => i64::from(!value.is_empty()),
+            OneOf(_) | PerUser | Percentiles | Zone | Text => i64::from(!value.is_empty()),
         }
     }
 
@@ -112,6 +115,7 @@ impl SettingType {
                 })
             }
             Zone => zone_name(value),
+            PerUser => value.parse().map(|limits: UserLimits| limits.to_string()),
             Text => Ok(value.to_owned()),
         }
     }

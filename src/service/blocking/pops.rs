@@ -361,9 +361,7 @@ impl<L> WaitingPops<L> {
     /// The number of keys with blocked clients, and the number of those keys with blocked stream
     /// consumers.
     pub fn count_keys(&self) -> (usize, usize) {
-        let is_consumer = |awaited: &Awaited| awaited.group().is_some();
-        let queues = self.queues.by_key().values();
-        (queues.len(), queues.filter(|queue| queue.values().any(is_consumer)).count())
+        (self.queues.by_key().len(), self.queues.count_keys_with_consumers())
     }
 
     /// Reports that these keys have changed.

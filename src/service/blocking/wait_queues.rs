@@ -23,6 +23,8 @@ use crate::blocking::turns::YIELD_MAX;
 pub struct WaitQueues<P> {
     /// No queue is empty.
     by_key: BTreeMap<Key, CompactMap<P, Awaited>>,
+    /// The number of stream consumers in the queue of each key that has any.
+    consumers: BTreeMap<Key, usize>,
     /// The keys whose elements are left to the clients of other nodes, and until when.
     yields: BTreeMap<Key, Now>,
     /// The streams in which a pending entry will be idle long enough for a blocked consumer to
@@ -77,21 +79,43 @@ impl<P: Copy + Ord> WaitQueues<P> {
         let queue = self.by_key.entry(key.clone()).or_default();
         // XREAD may name a key twice: the lower id counts.
         if queue.get(&position).is_none_or(|own| awaited < own) {
-            queue.insert(position, awaited.clone());
+            let former = queue.insert(position, awaited.clone());
+            if awaited.group().is_some() {
+                *self.consumers.entry(key.clone()).or_default() += 1;
+            }
+            self.forget(key, former);
         }
     }
 
     /// Removes a client from the queue of a key. True if the queue is empty afterwards.
     pub fn remove(&mut self, key: &Key, position: P) -> bool {
         let Some(queue) = self.by_key.get_mut(key) else { return false };
-        queue.remove(&position);
+        let former = queue.remove(&position);
         let was_last = queue.is_empty();
+        self.forget(key, former);
         if was_last {
             self.by_key.remove(key);
             self.idle_at.remove(key);
             self.yields.remove(key);
         }
         was_last
+    }
+
+    /// Stops counting a client that has awaited this at `key`, if it is a consumer.
+    fn forget(&mut self, key: &Key, awaited: Option<Awaited>) {
+        if awaited.is_some_and(|awaited| awaited.group().is_some())
+            && let Some(count) = self.consumers.get_mut(key)
+        {
+            *count -= 1;
+            if *count == 0 {
+                self.consumers.remove(key);
+            }
+        }
+    }
+
+    /// The number of keys that stream consumers wait for.
+    pub fn count_keys_with_consumers(&self) -> usize {
+        self.consumers.len()
     }
 
     /// The queue of each key that has blocked clients.

@@ -6,11 +6,16 @@ use nodesync_node::config::CallError;
 use nodesync_node::health::{
     self, Condition, ConditionKind, GroupReport, KeptReplica, ReplicaReport, Report, Severity,
 };
+use nodesync_protocol::MAX_CLIENTS_REACHED;
 
 use super::ask::Answer;
 use super::source::SourceReport;
 use crate::tools::table::span;
 use crate::tools::wrap::wrapped;
+
+/// The remedy for a node that runs, but has no client slot for this tool's user.
+const FULL_NODE_REMEDY: &str = "the node runs: log in as another administrator by --user and \
+                                --requirepass-file, or close some of its clients";
 
 /// The health of a cluster in a word, from the best to the worst.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -250,8 +255,11 @@ fn unreachable(answers: &[Answer]) -> ClusterView {
     let reasons = answers.iter().filter_map(|(address, answer)| {
         let CallError { text, denial } = answer.as_ref().err()?;
         let cause = format!("{address}: {}", text.trim_end_matches('.'));
-        let remedy =
-            denial.map_or("start the node, or name another one by --node", |it| it.remedy());
+        let remedy = match denial {
+            Some(denial) => denial.remedy(),
+            None if text.starts_with(MAX_CLIENTS_REACHED) => FULL_NODE_REMEDY,
+            None => "start the node, or name another one by --node",
+        };
         let found = Condition::new(ConditionKind::Unreachable, cause, remedy).about(text);
         Some(Condition { subject: address.clone(), ..found })
     });

@@ -1,9 +1,10 @@
 //! Strangers at a node's door: connections that stay silent, guess the password, or claim to be a
 //! peer. They disturb neither clients nor peers nor the log.
 
-use std::io::{Read, Write};
+use std::io::{ErrorKind, Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::process::Command;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use nodesync::wire::handshake;
@@ -91,6 +92,45 @@ fn silent_connections_take_no_descriptor_from_the_log_the_clients_or_the_peers()
         assert!(node.log().contains(&said), "{said}: {}", node.log());
         node.stop();
     }
+}
+
+#[test]
+fn a_peer_gets_into_a_full_node_beside_strangers_that_return_at_once() {
+    let _shared = shared();
+    let mut cluster = guarded(2, &["--maxclients", "4"]);
+    cluster.start_all();
+    cluster.wait_until_ready();
+    let (port, is_over) = (cluster.nodes[1].port, AtomicBool::new(false));
+    let enter = || Resp::connect_as(port, Some(PASSWORD)).ok();
+    let mut clients = [(); 4].map(|()| eventually("a slot", SOON, enter));
+    // Some stay silent, and the others send a byte now and then.
+    let pester = || {
+        let mut strangers = Vec::from_iter((0..300).map(|_| dial(port)));
+        let began = Instant::now();
+        while !is_over.load(Ordering::Relaxed) && began.elapsed() < 2 * SOON {
+            for (number, stranger) in strangers.iter_mut().enumerate() {
+                stranger.set_nonblocking(true).unwrap();
+                if !stranger.read(&mut [0]).is_err_and(|it| it.kind() == ErrorKind::WouldBlock) {
+                    *stranger = dial(port);
+                } else if number % 2 == 0 {
+                    let _ = stranger.write(b"x");
+                }
+            }
+            std::thread::sleep(Duration::from_millis(10));
+        }
+    };
+    cluster.nodes[0].kill();
+    std::thread::scope(|scope| {
+        scope.spawn(pester);
+        let closes =
+            || (clients[0].info("closed_unauthenticated_connections") != "0").then_some(());
+        eventually("the node has no descriptor left", SOON, closes);
+        cluster.nodes[0].start();
+        // Of two nodes, both must take part in a write.
+        let writes = || clients[0].call(&["SET", "k", "v"]).unwrap().is_ok().then_some(());
+        eventually("the peer is back", SOON, writes);
+        is_over.store(true, Ordering::Relaxed);
+    });
 }
 
 #[test]

@@ -7,6 +7,7 @@ mod client;
 pub mod examples;
 mod in_flight;
 mod last_words;
+pub mod limits;
 mod load_balancer;
 mod overlap;
 mod pubsub;

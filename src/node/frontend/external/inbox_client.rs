@@ -65,13 +65,13 @@ impl InboxClient {
     /// If the space was shorter.
     pub fn filled(&mut self, len: usize) {
         self.connection.filled(len);
-        self.client.traffic.add_input(len);
+        self.shared.clients.traffic.of_threads.add_input(len);
     }
 
     /// Takes the output for the client.
     pub fn take_output(&mut self) -> Vec<u8> {
         let output = self.connection.output().take();
-        self.client.traffic.add_output(output.len());
+        self.shared.clients.traffic.of_threads.add_output(output.len());
         output
     }
 

@@ -2,45 +2,43 @@
 //! here from a thread.
 //!
 //! The first bytes tell a client from a peer or a browser. The loop keeps a client, and gives the
-//! others to a blocking thread of the pool. Until a connection has authenticated, it is registered
-//! as unauthenticated, and may be closed to free its slot among `--maxclients`. A *key* is a
-//! connection's index in the loop.
+//! others to a blocking thread of the pool. Until a connection has authenticated, the loop reports
+//! its progress, because silent connections may be closed. A *key* is a connection's index in the
+//! loop.
 
 use std::io::ErrorKind;
-use std::net::IpAddr;
 use std::os::fd::AsFd;
 use std::sync::Arc;
 use std::time::Instant;
 
 use mio::net::TcpStream;
 use mio::{Interest, Registry, Token};
-use nodesync_client::tls::{Tls, Wire};
+use nodesync_client::tls::Wire;
 
 use super::ServingLoop;
 use crate::clients::mailbox::{LoopMailbox, MovedClient, NewSocket};
+use crate::clients::silence::Progress;
 use crate::clients::unauthenticated::{ConnectionHandle, UnauthenticatedGuard};
 use crate::frontend::loop_socket::{LoopSocket, SocketClient, SocketStage};
 use crate::frontend::socket_rules::{Caller, FIRST_BYTE_TIMEOUT, caller, leave};
 use crate::state::admission::{
-    admit, certified_names, is_certified, is_crowded, starts_unauthenticated,
+    admit, certified_names, guard_without_slot, is_crowded, may_stay_silent,
 };
-use crate::state::shared::Shared;
 
-/// Registers a connection of a loop as unauthenticated.
-fn login_guard(
-    shared: &Shared,
+/// Records that this loop serves an unauthenticated connection under `key`.
+fn place(
+    login_guard: UnauthenticatedGuard,
     mailbox: &Arc<LoopMailbox>,
     key: usize,
-    address: IpAddr,
 ) -> UnauthenticatedGuard {
-    let place = ConnectionHandle::Loop { mailbox: Arc::clone(mailbox), key };
-    shared.connections.await_login(Instant::now(), address, place)
+    login_guard.set_handle(ConnectionHandle::Loop { mailbox: Arc::clone(mailbox), key });
+    login_guard
 }
 
 impl ServingLoop<'_> {
     /// Adds a new connection.
     pub(super) fn take(&mut self, registry: &Registry, new_socket: NewSocket) {
-        let NewSocket { stream, tls, address, counted } = new_socket;
+        let NewSocket { stream, tls, address, counted, login_guard } = new_socket;
         // Beyond `--maxclients` the slots are for peers, so a silent connection must not keep one.
         let is_crowded = is_crowded(self.shared);
         let until = is_crowded.then(|| Instant::now() + FIRST_BYTE_TIMEOUT);
@@ -52,9 +50,7 @@ impl ServingLoop<'_> {
             return;
         }
         let socket = entry.insert(LoopSocket::new(stream, tls, address, counted, until));
-        if starts_unauthenticated(self.shared) {
-            socket.login_guard = Some(login_guard(self.shared, self.mailbox, key, address.ip()));
-        }
+        socket.login_guard = login_guard.map(|guard| place(guard, self.mailbox, key));
         if is_crowded {
             self.watched.watch(key);
         }
@@ -63,9 +59,9 @@ impl ServingLoop<'_> {
     /// Adds a client that moves here from its own thread (`--io threads`), because it needs more
     /// than blocking I/O can do, such as push messages.
     pub(super) fn adopt(&mut self, registry: &Registry, moved: MovedClient) {
-        let MovedClient { new_socket, id, connection, held, is_unauthenticated, request } = moved;
+        let MovedClient { new_socket, id, connection, held, request } = moved;
         let client = self.shared.clients.get(id).expect("only its front end removes a client");
-        let NewSocket { stream, tls, address, counted } = new_socket;
+        let NewSocket { stream, tls, address, counted, login_guard } = new_socket;
         let mut stream = TcpStream::from_std(stream);
         let (key, both) = (self.sockets.vacant_key(), Interest::READABLE | Interest::WRITABLE);
         let mut client = SocketClient::new(&self.shared.clients, client, connection);
@@ -86,14 +82,7 @@ impl ServingLoop<'_> {
             .sockets
             .vacant_entry()
             .insert(LoopSocket::new(stream, tls, address, counted, None));
-        if is_unauthenticated {
-            // The time limit for AUTH still counts from the client's arrival.
-            let place = ConnectionHandle::Loop { mailbox: Arc::clone(self.mailbox), key };
-            let login_guard =
-                self.shared.connections.await_login(client.client.since, address.ip(), place);
-            login_guard.set_is_client(true);
-            socket.login_guard = Some(login_guard);
-        }
+        socket.login_guard = login_guard.map(|guard| place(guard, self.mailbox, key));
         socket.stage = SocketStage::Client(Box::new(client));
         // Try a read: the system does not report bytes that TLS has decrypted already.
         socket.is_readable = true;
@@ -113,22 +102,7 @@ impl ServingLoop<'_> {
                 Ok(Some(caller)) => caller,
                 Err(error) if error.kind() == ErrorKind::WouldBlock => {
                     socket.is_readable = false;
-                    // A handshake must end in time, also on a node without a password.
-                    match socket.tls.as_ref().map(Tls::is_handshaking) {
-                        Some(true) if socket.login_guard.is_none() => {
-                            let ip = socket.address.ip();
-                            socket.login_guard =
-                                Some(login_guard(self.shared, self.mailbox, key, ip));
-                        }
-                        Some(false)
-                            if !starts_unauthenticated(self.shared)
-                                || is_certified(self.shared, socket.tls.as_ref()) =>
-                        {
-                            socket.login_guard = None
-                        }
-                        _ => {}
-                    }
-                    return;
+                    return self.follow_handshake(key);
                 }
                 Ok(None) => return self.linger(key),
                 Err(_) => return self.remove(key),
@@ -146,12 +120,12 @@ impl ServingLoop<'_> {
         match admit(self.shared, socket.stream.as_fd(), &mut wire, socket.address, names) {
             Some((client, connection)) => {
                 client.set_place(self.mailbox, key);
-                match &socket.login_guard {
-                    Some(login_guard) if !connection.profile().is_authenticated => {
-                        login_guard.set_is_client(true)
-                    }
-                    _ => socket.login_guard = None,
-                }
+                let login_guard = socket.login_guard.take().or_else(|| {
+                    let guard = guard_without_slot(self.shared, &connection, socket.address)?;
+                    Some(place(guard, self.mailbox, key))
+                });
+                socket.login_guard =
+                    login_guard.filter(|guard| !guard.follow_client(connection.profile()));
                 let clients = &self.shared.clients;
                 socket.stage =
                     SocketStage::Client(Box::new(SocketClient::new(clients, client, connection)));
@@ -159,5 +133,26 @@ impl ServingLoop<'_> {
             }
             None => self.linger(key),
         }
+    }
+
+    /// Records the progress of a connection's TLS handshake, if it has begun one.
+    fn follow_handshake(&mut self, key: usize) {
+        let Some(socket) = self.sockets.get_mut(key) else { return };
+        let Some(tls) = &socket.tls else { return };
+        // The first byte has come, so its deadline is over.
+        socket.stage = SocketStage::New(None);
+        if may_stay_silent(self.shared, tls) {
+            socket.login_guard = None;
+            return;
+        }
+        // A handshake must end in time, also on a node without a password.
+        let login_guard = socket.login_guard.get_or_insert_with(|| {
+            place(self.shared.connections.await_login(socket.address.ip()), self.mailbox, key)
+        });
+        login_guard.advance(match (tls.has_hello(), tls.is_handshaking()) {
+            (false, _) => Progress::HelloBegun,
+            (true, true) => Progress::Handshaking,
+            (true, false) => Progress::Secured,
+        });
     }
 }

@@ -8,11 +8,13 @@
 use std::mem;
 use std::net::Shutdown;
 
+use mio::Registry;
 use nodesync_client::tls::Wire;
 
 use super::ServingLoop;
 use crate::clients::lingering::{LingerState, Lingering};
 use crate::clients::mailbox::CloseRequest;
+use crate::clients::silence::Progress;
 use crate::clients::unauthenticated::TOO_MANY_CLIENTS;
 use crate::frontend::loop_socket::{Awaits, LoopSocket, SocketStage};
 use crate::frontend::socket_rules::{leave, speaks_first};
@@ -21,21 +23,28 @@ use crate::frontend::socket_rules::{leave, speaks_first};
 const EVICTED_READS: usize = 16;
 
 impl ServingLoop<'_> {
-    /// Closes an unauthenticated connection, and sends it the reason.
+    /// Closes a silent unauthenticated connection, and sends it the reason.
     ///
     /// There is no time to linger, because its slot is needed. But its input is read: unread bytes
     /// would turn the close into a reset, which loses the reason.
-    pub(super) fn evict(&mut self, eviction: &CloseRequest) {
-        let Some(socket) = self.sockets.get_mut(eviction.key) else { return };
-        if socket
-            .login_guard
-            .as_ref()
-            .is_some_and(|login_guard| login_guard.number == eviction.number)
-        {
+    pub(super) fn evict(&mut self, registry: &Registry, eviction: &CloseRequest) {
+        let key = eviction.key;
+        let is_meant = |socket: &LoopSocket| {
+            socket.login_guard.as_ref().is_some_and(|guard| guard.number == eviction.number)
+        };
+        let Some(socket) = self.sockets.get(key).filter(|socket| is_meant(socket)) else { return };
+        // In a crowd, the connection's next message may be waiting for this loop.
+        if matches!(socket.stage, SocketStage::New(_)) {
+            self.identify(registry, key);
+        }
+        self.read(registry, key);
+        self.run_filled();
+        let Some(socket) = self.sockets.get_mut(key).filter(|it| is_meant(it)) else { return };
+        if socket.login_guard.as_ref().is_some_and(|guard| guard.confirm_close()) {
             let mut lingering = Lingering::begin();
             let mut drop_more = || lingering.read_on(&mut socket.stream) == LingerState::Readable;
             let _ = (0..EVICTED_READS).all(|_| drop_more());
-            self.dismiss(eviction.key, eviction.reason);
+            self.dismiss(key, eviction.reason);
         }
     }
 
@@ -93,7 +102,13 @@ impl ServingLoop<'_> {
 
     /// Closes a connection whose deadline has passed.
     pub(super) fn time_out(&mut self, key: usize) {
-        match self.sockets.get(key) {
+        match self.sockets.get_mut(key) {
+            // The first byte has come while this loop was busy.
+            Some(LoopSocket { stage: SocketStage::New(until), stream, .. })
+                if stream.peek(&mut [0]).is_ok() =>
+            {
+                *until = None;
+            }
             Some(LoopSocket { stage: SocketStage::New(_), .. }) => {
                 self.dismiss(key, TOO_MANY_CLIENTS)
             }
@@ -107,7 +122,7 @@ impl ServingLoop<'_> {
         let Some(socket) = self.sockets.get_mut(key) else { return };
         let mut before =
             mem::replace(&mut socket.stage, SocketStage::Lingering(Lingering::begin()));
-        socket.login_guard.iter().for_each(|login_guard| login_guard.set_is_client(false));
+        socket.login_guard.iter().for_each(|guard| guard.advance(Progress::Closing));
         Wire::new(&socket.stream, &mut socket.tls).end();
         let has_shut_down = socket.stream.shutdown(Shutdown::Write).is_ok();
         self.leave(key, &mut before);

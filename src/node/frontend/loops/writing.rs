@@ -72,7 +72,8 @@ impl ServingLoop<'_> {
         let may_push = !awaits_runs || !client.connection.output().is_empty();
         client.has_early_replies |= awaits_runs && may_push;
         output.count_flush(client.connection.output().len());
-        let mut flushed = client.flush(&mut Wire::new(&socket.stream, &mut socket.tls));
+        let mut flushed =
+            client.flush(&mut Wire::new(&socket.stream, &mut socket.tls), self.traffic);
         // A client may send its requests and leave. An early reply then resets the connection,
         // which must not drop the later requests.
         let goes_on = awaits_runs || then == AfterWrite::Read && client.has_early_replies;
@@ -150,7 +151,7 @@ impl ServingLoop<'_> {
     pub(super) fn write_on(&mut self, key: usize, is_closing: bool) {
         let Some(socket) = self.sockets.get_mut(key) else { return };
         let SocketStage::Client(client) = &mut socket.stage else { return };
-        match client.flush(&mut Wire::new(&socket.stream, &mut socket.tls)) {
+        match client.flush(&mut Wire::new(&socket.stream, &mut socket.tls), self.traffic) {
             // The socket was full after all. The same event may have reported bytes to read.
             Ok(Flushed::Blocked) if client.unread != Unread::Block => {
                 if socket.is_readable {

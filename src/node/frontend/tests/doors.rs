@@ -12,7 +12,7 @@ use tempfile::TempDir;
 
 use super::{connect, request};
 use crate::Node;
-use crate::clients::unauthenticated::LOGIN_TIMEOUT;
+use crate::clients::silence::LOGIN_TIMEOUT;
 use crate::state::shared::Shared;
 use crate::tests::harness::{start, wait_until_it_serves};
 use crate::tests::time::eventually;
@@ -21,10 +21,10 @@ use crate::web::WAITING_MAX;
 /// The type of a record that says why TLS ends (RFC 8446 §5.1).
 const ALERT: u8 = 21;
 
-type TlsStream = StreamOwned<ClientConnection, TcpStream>;
+pub type TlsStream = StreamOwned<ClientConnection, TcpStream>;
 
 /// A node with a certificate, and the settings of its clients.
-fn with_certificate(words: &[&str]) -> (TempDir, Node, Arc<ClientConfig>) {
+pub fn with_certificate(words: &[&str]) -> (TempDir, Node, Arc<ClientConfig>) {
     let scratch = tempfile::tempdir().unwrap();
     let (files, client) = ends(scratch.path());
     let path = |file: Option<std::path::PathBuf>| file.unwrap().display().to_string();

@@ -4,8 +4,12 @@ use std::io::{BufReader, Read, Write};
 use std::net::TcpStream;
 use std::time::{Duration, Instant};
 
+use nodesync_base::values::steps;
+
 use super::{connect, expect, expect_end, reply, request};
 use crate::Node;
+use crate::clients::idle::IdleWatch;
+use crate::server_commands::users::UserWatch;
 use crate::tests::harness::{start, wait_until_it_serves};
 use crate::tests::time::eventually;
 
@@ -56,6 +60,29 @@ fn idle_clients_are_closed_but_for_those_that_wait_for_something() {
         expect(&mut listener, b"*3\r\n$7\r\nmessage\r\n$4\r\nnews\r\n$2\r\nhi\r\n", "the listener");
         ask(&mut busy, &["SET", "new", "v"], b"+OK\r\n");
         expect(&mut follower, b"*2\r\n:", "the follower of changes");
+    });
+}
+
+#[test]
+#[cfg(debug_assertions)]
+fn the_regular_jobs_visit_no_client_that_they_do_not_concern() {
+    with_each_front_end(|node| {
+        let shared = &node.shared;
+        let mut clients = Vec::from_iter((0..50).map(|_| connect(shared)));
+        clients.iter_mut().for_each(|client| ask(client, &["PING"], b"+PONG\r\n"));
+        let (mut idle, mut users) = (IdleWatch::default(), UserWatch::default());
+        let mut visits = || {
+            let before = steps::counted();
+            idle.close_idle(&shared.clients, Instant::now(), Duration::from_secs(3_600));
+            users.look(shared);
+            users.look(shared);
+            steps::counted() - before
+        };
+        assert!(visits() >= 50);
+        ask(&mut clients[0], &["ACL", "SETUSER", "absent", "on"], b"+OK\r\n");
+        assert_eq!(visits(), 0);
+        ask(&mut clients[0], &["ACL", "SETUSER", "default", "-monitor"], b"+OK\r\n");
+        assert!(visits() >= 50);
     });
 }
 

@@ -6,6 +6,7 @@
 //! cluster, and malformed requests.
 
 mod coalescer;
+mod crowds;
 mod doors;
 mod idle;
 

@@ -4,7 +4,7 @@
 //! `table.rs` joins the rows of all files. With `rest_at(n)`, the line protocol takes the rest of
 //! the line as word `n`.
 
-use Handler::{Catalog, Connection};
+use Handler::{Access, Catalog, Connection};
 use nodesync_commands::table::spec;
 
 use super::{LOCAL, NO_AUTH, NO_KEY};
@@ -13,7 +13,7 @@ use crate::command::{catalog as cat, connection as con, databases};
 
 #[rustfmt::skip]
 pub static CONNECTION: &[CommandSpec] = &[
-    spec("auth", -2, NO_AUTH, NO_KEY, Connection(con::auth), "connection",
+    spec("auth", -2, NO_AUTH, NO_KEY, Access(con::auth), "connection",
         "Authenticates the connection with a user's password.").syntax("[username] password"),
     spec("client", -2, "", NO_KEY, Catalog(cat::help), "connection",
         "Groups the commands about client connections.").categories(""),
@@ -21,7 +21,7 @@ pub static CONNECTION: &[CommandSpec] = &[
         "Returns or sets the consistency mode of the connection.").syntax("[strong|eventual]"),
     spec("echo", 2, LOCAL, NO_KEY, Connection(con::echo), "connection",
         "Returns the given string.").rest_at(1).syntax("message"),
-    spec("hello", -1, NO_AUTH, NO_KEY, Connection(con::hello), "connection",
+    spec("hello", -1, NO_AUTH, NO_KEY, Access(con::hello), "connection",
         "Handshakes with the node and sets the version of the protocol.")
         .syntax("[protover [AUTH username password] [SETNAME clientname]]"),
     spec("ping", -1, "fast", NO_KEY, Connection(con::ping), "connection",

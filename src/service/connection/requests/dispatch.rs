@@ -14,9 +14,9 @@ use nodesync_protocol::admission::{
     AdmissionError, Call, LevelWait, SHORT_OF_MEMORY, admit, check_level, level_wait, read,
 };
 use nodesync_protocol::command::{
-    CommandSpec, CommandSpecExt, Handler, HandlerResponse, TABLE, TransactionStep, calls,
+    CommandSpec, CommandSpecExt, Handler, HandlerResponse, TABLE, TransactionStep, calls, take_slot,
 };
-use nodesync_protocol::{BlockingPop, ConnState, NodeRequest};
+use nodesync_protocol::{BlockingPop, ConnState, NodeRequest, Protocol};
 
 use super::RequestStatus;
 use super::router::RouteChoice;
@@ -65,6 +65,8 @@ fn may_be_lifted(refused: &AdmissionError<'_>, words: Args<'_>, state: &ConnStat
     match refused {
         AdmissionError::Other(reply) => matches!(reply, Reply::Unserved(_)),
         AdmissionError::Unauthenticated(_) => false,
+        // A refusal is the last reply.
+        AdmissionError::NoSlot(_) => true,
         // The audit log gets the events of earlier scripts first.
         AdmissionError::Denied(..) if state.audited.is_some() => true,
         AdmissionError::Denied(..) => {
@@ -103,6 +105,7 @@ impl Connection {
             {
                 return RequestStatus::NotYet;
             }
+            Err(AdmissionError::NoSlot(spec)) => return self.take_client_slot(len, spec),
             Err(refused) => return self.refuse_request(len, refused.reply(&self.state, true)),
         };
         if spec.is_keyless_or_noscript {
@@ -223,6 +226,21 @@ impl Connection {
             self.transaction.discard(&mut self.state);
         }
         self.reply_now(len, Some(spec), response)
+    }
+
+    /// Executes the first request in the input if its client gets a client slot. Otherwise closes
+    /// the connection.
+    #[cold]
+    fn take_client_slot(&mut self, len: usize, spec: &'static CommandSpec) -> RequestStatus {
+        let Err(refusal) = take_slot(&mut self.state, spec, TABLE) else {
+            return self.execute(len);
+        };
+        self.note_call(None);
+        self.consume(len);
+        // Health checks and scripts know this error in Redis's form, whatever they have sent.
+        self.state.set_protocol(Protocol::Resp2);
+        self.close_after(Some(refusal));
+        RequestStatus::Done
     }
 
     /// Lets the first request in the input wait until the node knows the feature level.

@@ -8,6 +8,7 @@
 
 mod access;
 mod archive;
+mod clients;
 mod credentials;
 mod damage;
 mod disks;
@@ -65,7 +66,7 @@ walk! {
     GroupDown: groups::start_the_group, groups::start_the_other_groups,
         groups::stop_the_replaced_group;
     Unreachable: access::start_the_node, access::correct_the_login,
-        access::correct_the_flags_of_tls;
+        access::correct_the_flags_of_tls, clients::log_in_as_an_administrator;
     MemoryFull: memory::delete_keys, memory::raise_maxmemory, memory::set_maxdisk,
         memory::set_an_eviction_policy, memory::raise_maxdisk,
         #[ignore = "long: .ci/release"] memory::delete_keys_on_disk,
@@ -112,6 +113,8 @@ walk! {
     ArchiveGap: #[ignore = "long: .ci/release"] archive::look_at_the_gap;
     MemoryWasFull: memory::raise_maxmemory_after_a_refusal,
         memory::raise_the_limit_that_the_error_named;
+    MaxclientsReached: clients::kill_the_leaked_clients, clients::restart_with_a_higher_maxclients;
+    UserMaxclientsReached: clients::kill_the_clients_of_the_user, clients::raise_the_users_limit;
     ResidentMemoryHigh: #[ignore = "long: .ci/release"] memory::give_the_process_memory,
         #[ignore = "long: .ci/release"] memory::delete_keys_of_the_small_process;
     DiskReserveReached: disks::delete_keys_for_space, disks::add_space, disks::flush_most_data,
