@@ -288,6 +288,7 @@ impl Groups {
                     Purpose::Probe | Purpose::Unawaited => {}
                     Purpose::Wait(group, number) => waits.ended(cx, group, number, result),
                     Purpose::Scripts(number) => router.scripts.ended(cx, number, result),
+                    Purpose::CachedKeys(group) => router.cached_keys.ended(cx, group, result),
                     Purpose::ScriptHandover(number) => gateway.handed_over(cx, number, result),
                     Purpose::Search(number) => searches.ended(cx, number, result),
                     Purpose::Move(round) => mover.ended(cx, round, result),

@@ -268,6 +268,9 @@ pub trait GroupNode {
     /// Drops the suspended script of a transaction whose attempt is aborted.
     fn abandon_speculation(&mut self, ticket: Ticket);
 
+    /// Tells the clients that cache these keys of other groups to drop them.
+    fn invalidate(&mut self, _keys: &[Key]) {}
+
     /// Hands a job to a search thread. Its end comes as an input.
     fn search(&mut self, ticket: Ticket, job: SearchJob);
 

@@ -1,23 +1,22 @@
-//! The Lua state, the cache of compiled scripts, and a run from its start to its reply.
+//! The Lua state, and a run from its start to its reply.
 
 use std::cell::RefCell;
-use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use mlua::{Function, Lua, LuaOptions, RegistryKey, StdLib, Table};
 
+use super::cache::{self, Cache, Script};
 use super::functions::{self, Declared, split_library};
 use super::run::Outside;
 use super::vm::{OUT_OF_MEMORY, Stack, Value, Vm};
 use super::{Aborted, COMPILE_ERROR, Call, Flags, Host, Resp, convert, library, shebang, source};
 
-/// The cache holds at most this many scripts,
-const CACHE_SCRIPTS_MAX: usize = 2000;
-/// and this much bytecode beside the newest script.
-const CACHE_BYTES_MAX: usize = 8 << 20;
-
 /// A run that leaves more than this in the heap is followed by a full collection.
 const LEFTOVER_BYTES_MAX: usize = 1 << 20;
+
+/// A full collection visits all compiled scripts. So a run may also leave their size divided by
+/// this.
+const LEFTOVER_DIVISOR: usize = 4;
 
 /// Compiles and runs scripts, one at a time.
 pub struct Engine {
@@ -74,6 +73,24 @@ impl Engine {
     /// Changes the memory that each run may use. Its result may take as much again.
     pub fn set_memory_limit(&mut self, bytes_max: usize) {
         self.memory_bytes_max = bytes_max;
+    }
+
+    /// True if the compiled scripts take so much memory that [`Engine::size_cache`] matters.
+    #[inline]
+    pub fn has_large_cache(&self) -> bool {
+        self.machine.as_ref().is_some_and(|machine| machine.cache.bytes() > cache::BYTES_MIN / 2)
+    }
+
+    /// Gives the cache space for this many scripts with texts of `text_bytes` in all, but at most
+    /// `bytes_max` beyond its least size.
+    pub fn size_cache(&mut self, scripts: usize, text_bytes: usize, bytes_max: usize) {
+        // Bytecode with its line numbers takes up to about four times its text.
+        let wanted = scripts * cache::SCRIPT_BYTES + 4 * text_bytes;
+        let Machine { cache, cache_bytes_max, vm, .. } = self.machine();
+        *cache_bytes_max = cache::BYTES_MIN + wanted.min(bytes_max);
+        if cache.shrink(vm.lua(), &([0; 40], false), *cache_bytes_max).is_err() {
+            self.machine = None;
+        }
     }
 
     /// Compiles a script into the cache. Returns the flags of its shebang, or the error reply.
@@ -188,17 +205,10 @@ enum Entry<'a> {
     Function(&'a str),
 }
 
-#[derive(Clone)]
-struct Script {
-    function: Rc<RegistryKey>,
-    flags: Flags,
-}
-
 /// A Lua state in which the prelude has run.
 struct Machine {
-    /// By SHA-1, and by whether the text is compiled as a library.
-    cache: BTreeMap<([u8; 40], bool), Script>,
-    cache_bytes: usize,
+    cache: Cache,
+    cache_bytes_max: usize,
     handles: Handles,
     vm: Vm,
 }
@@ -249,7 +259,7 @@ impl Machine {
         vm.enable_safepoints();
         let handles =
             Handles { globals, library_globals, declare, call_function, report, start, proceed };
-        Ok(Machine { cache: BTreeMap::new(), cache_bytes: 0, handles, vm })
+        Ok(Machine { cache: Cache::default(), cache_bytes_max: cache::BYTES_MIN, handles, vm })
     }
 
     fn script(&mut self, sha: &[u8; 40], text: &[u8], is_library: bool) -> Result<Script, Vec<u8>> {
@@ -268,25 +278,22 @@ impl Machine {
         let failed = |problem| error_reply(&format!("{COMPILE_ERROR} {kind}: {name}:{problem}"));
         let bytecode = source::compile(text).map_err(failed)?;
         let lua = self.vm.lua();
-        // Start again when it is full: the few scripts in frequent use come back at once.
-        if self.cache.len() >= CACHE_SCRIPTS_MAX || self.cache_bytes > CACHE_BYTES_MAX {
-            self.cache.clear();
-            self.cache_bytes = 0;
-            lua.expire_registry_values();
-            lua.gc_collect().map_err(|error| error_reply(&error.to_string()))?;
-        }
+        let others_max = self.cache_bytes_max.saturating_sub(bytecode.len());
+        self.cache.shrink(lua, &key, others_max).map_err(|error| error_reply(&error.to_string()))?;
         let function = lua
             .registry_value(globals)
             .and_then(|globals| source::load(lua, &bytecode, name, globals))
             .map(Rc::new)
             .map_err(|error| error_reply(&error.to_string()))?;
-        self.cache_bytes += bytecode.len();
-        Ok(self.cache.entry(key).or_insert(Script { function, flags }).clone())
+        let script = Script { function, flags };
+        self.cache.insert(key, script.clone(), bytecode.len());
+        Ok(script)
     }
 
     /// Frees what a large run has left. Returns whether the next script may use this state.
     fn tidy_up(&mut self, bytes_before: usize) -> bool {
-        let is_small = |vm: &Vm| vm.lua().used_memory() <= bytes_before + LEFTOVER_BYTES_MAX;
+        let leftover_max = LEFTOVER_BYTES_MAX.max(self.cache.bytes() / LEFTOVER_DIVISOR);
+        let is_small = |vm: &Vm| vm.lua().used_memory() <= bytes_before + leftover_max;
         let collect = |stack: &mut Stack<'_>| {
             self.handles.set_inputs(stack, None)?;
             stack.lua().gc_collect()

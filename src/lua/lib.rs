@@ -6,7 +6,8 @@
 //!
 //! | file | job |
 //! |---|---|
-//! | `engine` | the Lua state, the cache of compiled scripts, a run from start to reply |
+//! | `engine` | the Lua state, and a run from start to reply |
+//! | `cache` | the compiled scripts |
 //! | `run` | what belongs to one run: its host, and its bounds of time and memory |
 //! | `vm` | calls between Rust and Lua, with their values on Luau's stack |
 //! | `source`, `varargs`, `shebang` | the text of a script to bytecode and flags |
@@ -29,6 +30,7 @@
 
 #![warn(clippy::unwrap_used)]
 
+mod cache;
 mod call;
 mod convert;
 mod engine;

@@ -52,6 +52,13 @@ impl Claim {
         if self.is_long() { Rc::default() } else { Rc::clone(&self.keys) }
     }
 
+    /// The claimed keys in ascending order.
+    pub fn sorted_keys(&self) -> Rc<[Key]> {
+        let mut keys = self.keys.to_vec();
+        keys.sort_unstable();
+        keys.into()
+    }
+
     /// The claim that ends this one: it has no keys, and no time.
     pub fn end(&self) -> Claim {
         let duration = if self.is_long() { ClaimDuration::Ended } else { ClaimDuration::Short };

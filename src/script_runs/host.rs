@@ -39,6 +39,7 @@ use nodesync_store::{
 };
 
 pub(super) use self::messages::JobMessages;
+use super::fair_queue::UserId;
 use super::memory::{RoundReservation, SMALL_BYTES};
 use crate::speculation::{Branches, RUNS_BEFORE_SUSPENSION};
 use nodesync_service::Ticket;
@@ -65,6 +66,8 @@ pub(super) const MEMORY_IS_HELD: &str =
     "TRYAGAIN other requests hold the working memory that the script needs: nothing of it was done";
 /// A script goes on for at least this long after it has got a guessed outcome.
 const GUESSING_MIN: Duration = Duration::from_millis(20);
+/// After the end of its turn, a user that is alone looks for other users at this interval.
+const RIVAL_CHECK: Duration = Duration::from_millis(5);
 /// A transaction across groups keeps this many messages of `redis.log`.
 const MESSAGES_MAX: usize = 1_000;
 /// The most bytes that are kept of each such message.
@@ -75,8 +78,8 @@ const MESSAGE_BYTES: usize = 1 << 10;
 pub enum ScriptTask<'a> {
     /// A script of EVAL or EVALSHA.
     Script,
-    /// The function of this call.
-    Function(&'a ScriptCall),
+    /// The function of this call, by this user.
+    Function(&'a ScriptCall, UserId),
     /// The top level of a library that is loaded.
     Load,
 }
@@ -148,6 +151,11 @@ pub trait ScriptNode {
         false
     }
 
+    /// True if a job of another user than this one has arrived, and is not submitted yet.
+    fn has_rival(&self, _: UserId) -> bool {
+        false
+    }
+
     /// The latest time at which a client has killed the suspended functions, or the suspended EVAL
     /// scripts.
     fn suspended_killed_at(&self, _is_function: bool) -> Option<Now> {
@@ -195,6 +203,8 @@ pub(super) enum Interrupted {
     Conflict,
     /// The job is too slow to share a round, and must run alone.
     Slow,
+    /// The job has outlasted its user's turn, and must leave the interpreter to the other users.
+    Preempted,
     /// The job lacks working memory, which other requests hold.
     Shortage(Shortage),
     /// The command with this number needs the disk. A reader thread loads the value, while other
@@ -215,6 +225,17 @@ pub(super) enum Blocker {
     Request(Ticket),
     /// A claim, under which the leader delays other writes to the key. It is yet to be made.
     Claim,
+    /// The end of another user's slow script, which has claimed the key.
+    LongRun,
+}
+
+/// The time for which one user's scripts may keep the interpreter from other users.
+#[derive(Clone, Copy)]
+pub(super) struct Turn {
+    pub user: UserId,
+    pub end: Now,
+    /// True if other users are known to run scripts. Otherwise the turn lasts until one arrives.
+    pub is_shared: bool,
 }
 
 /// Sorted keys that no job may touch now, with the event that frees them.
@@ -278,6 +299,8 @@ pub(super) struct Workspace {
     slice_end: Option<Now>,
     /// The keys that the job has read, if its client tracks them.
     read: Option<BTreeSet<Key>>,
+    /// `None` if the scripts may keep their interpreter until their limits.
+    pub turn: Option<Turn>,
     /// The commands that the job has called, while a client uses MONITOR.
     pub shown: Vec<MonitorLine>,
     /// The bytes that further lines in `shown` may take.
@@ -340,6 +363,7 @@ impl Workspace {
             messages: JobMessages::default(),
             slice_end: None,
             read: None,
+            turn: None,
             shown: Vec::new(),
             shown_bytes_left: 0,
             audited: Vec::new(),
@@ -730,6 +754,17 @@ impl Workspace {
         self.shown.extend(line);
     }
 
+    /// True if the running script has to leave the interpreter to other users.
+    #[inline]
+    fn is_turn_over(&mut self, now: Now) -> bool {
+        let Some(turn) = self.turn.as_mut().filter(|turn| now > turn.end) else { return false };
+        if turn.is_shared || self.node.has_rival(turn.user) {
+            return true;
+        }
+        turn.end = now + RIVAL_CHECK;
+        false
+    }
+
     /// Stops the script for this reason.
     fn stop(&mut self, interrupted: Interrupted) -> Stopped {
         self.interrupted = Some(interrupted);
@@ -895,6 +930,8 @@ impl Host for ScriptHost {
         } else if now.since(begun) > *time_limit {
             let millis = time_limit.as_millis();
             Interrupted::failed(&format!("has run for more than {millis} ms (script-time-limit)"))
+        } else if self.workspace.is_turn_over(now) {
+            Interrupted::Preempted
         } else {
             return Ok(());
         };

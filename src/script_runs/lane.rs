@@ -1,7 +1,7 @@
 //! A client's scripts must take effect in the order of its pipeline, although several of them are
 //! in flight at once and any may have to run again. A *lane* queues the *jobs* of one client
 //! (scripts with the plain commands between them, or a MULTI), and tracks how far they have come.
-//! [`Lanes`] gives the lanes their turns, and collects the results of the jobs that have ended.
+//! [`Lanes`] gives the lanes their turns by user, and collects the results of the ended jobs.
 //!
 //! A lane advances by *units*. A unit is one step of a pipeline, or a whole transaction. A unit is
 //! *launched* when a *round* (a batch that shares one log entry) has run it, and *settled* when the
@@ -30,6 +30,7 @@ use nodesync_protocol::{Job, JobEnd, JobPredecessor, JobStep, ReadConsistency, R
 use nodesync_service::{RepairWait, Ticket};
 use nodesync_store::{ColdMiss, PrefetchedValues, ReaderJob, Store};
 
+use super::fair_queue::{FairQueue, UserId};
 use super::linger::OpenJobs;
 use super::placement::LostRuns;
 
@@ -132,6 +133,8 @@ pub(super) struct UnitAttempts {
 
 /// The jobs of one client.
 pub(super) struct Lane<L> {
+    /// The user of the first job. Its time pays for the lane's turns.
+    pub user: UserId,
     jobs: VecDeque<PendingJob<L>>,
     cursor: LaneCursor,
     /// The cursor before the lane's latest round.
@@ -175,6 +178,19 @@ impl<L> Lane<L> {
             pending.begun = now;
         }
         (&mut pending.job, self.cursor.step)
+    }
+
+    /// Takes the job of the next unit for a run on another thread, with the unit's first step. The
+    /// caller must hold the lane until [`Lane::return_next`].
+    pub fn lend_next(&mut self, now: Now) -> (Job, usize) {
+        let (job, at) = self.begin_next(now);
+        let empty = Job::new(Vec::new(), job.consistency, job.caller.clone());
+        (mem::replace(job, empty), at)
+    }
+
+    /// Takes back the job of [`Lane::lend_next`].
+    pub fn return_next(&mut self, job: Job) {
+        self.jobs[self.cursor.job].job = job;
     }
 
     /// Returns a reader job that loads the cold values of the next job's declared keys. `None` if
@@ -261,12 +277,20 @@ impl<L> Lane<L> {
     /// True if the next job must not share a round.
     pub fn is_single(&self) -> bool {
         // Without space the leader refuses a whole entry if one of its commands adds data.
-        self.attempts.is_slow || self.next().0.caller.growth_refusal.is_some()
+        // NOLOOP tells a client's own changes by their entry.
+        let job = self.next().0;
+        self.attempts.is_slow || job.caller.growth_refusal.is_some() || job.no_loop
     }
 
     /// True if the lane runs only while no request is in flight.
     pub fn needs_drain(&self) -> bool {
         self.attempts.is_slow || self.attempts.delays >= DELAYS_MAX
+    }
+
+    /// The wait of a lane whose turn ends before its next unit.
+    pub fn next_turn(&self) -> LaneWait {
+        let can_follow = self.next().0.caller.level.rules().has_pipelines;
+        if can_follow { LaneWait::Turn } else { LaneWait::Stop }
     }
 
     /// True if the next step is a plain command that follows another plain command. The two must
@@ -368,7 +392,7 @@ pub(super) struct Lanes<L> {
     /// The lanes without jobs.
     free: Vec<LaneId>,
     /// The lanes that await their turn.
-    queue: VecDeque<LaneId>,
+    pub queue: FairQueue<LaneId>,
     /// The jobs that have ended, each with the address of its client.
     pub ended: Vec<(L, JobEnd)>,
     /// Counts the jobs that have not ended.
@@ -380,7 +404,7 @@ impl<L> Lanes<L> {
         Lanes {
             all: Vec::new(),
             free: Vec::new(),
-            queue: VecDeque::new(),
+            queue: FairQueue::new(),
             ended: Vec::new(),
             open_jobs: OpenJobs::default(),
         }
@@ -392,12 +416,12 @@ impl<L> Lanes<L> {
     }
 
     /// Appends a job to its client's lane. `arrival` is the ticket of the next request.
-    pub fn submit(&mut self, reply_to: L, job: Job, arrival: Ticket, deadline: Now) {
+    pub fn submit(&mut self, reply_to: L, job: Job, user: UserId, arrival: Ticket, deadline: Now) {
         let id = match &job.after {
             Some(JobPredecessor::Job(before)) if before.has_completed() != Some(true) => {
                 before.lane()
             }
-            _ => Some(self.open_lane(deadline)),
+            _ => Some(self.open_lane(user, deadline)),
         };
         let (begun, bytes_before) = (Now(0), id.map_or(0, |id| self[id].settled_bytes));
         let steps = job.steps.len();
@@ -422,8 +446,9 @@ impl<L> Lanes<L> {
         }
     }
 
-    fn open_lane(&mut self, deadline: Now) -> LaneId {
+    fn open_lane(&mut self, user: UserId, deadline: Now) -> LaneId {
         let mut lane = Lane {
+            user,
             jobs: VecDeque::new(),
             cursor: LaneCursor::default(),
             before_round: LaneCursor::default(),
@@ -450,35 +475,36 @@ impl<L> Lanes<L> {
         self.queue.front().map(|id| &self.all[*id])
     }
 
-    /// The lanes that await their turn, in their order.
+    /// The lanes of the user whose turn it is that await their turn, in their order.
     pub fn queued(&self) -> impl ExactSizeIterator<Item = &Lane<L>> {
-        self.queue.iter().map(|id| &self.all[*id])
+        self.queue.upcoming().map(|id| &self.all[*id])
     }
 
     /// Begins the turn of the lane at the front of the queue. The caller then holds the lane.
     pub fn take_front(&mut self) -> LaneId {
-        let id = self.queue.pop_front().expect("the caller has looked at it");
+        let id = self.queue.pop().expect("the caller has looked at it");
         let lane = &mut self[id];
         (lane.awaits, lane.before_round) = (LaneWait::Holder, lane.cursor);
         id
     }
 
-    /// Lets a lane wait for an event. With [`LaneWait::Turn`] it goes to the back of the queue.
+    /// Lets a lane wait for an event. With [`LaneWait::Turn`] it goes after its user's other lanes.
     pub fn set(&mut self, id: LaneId, awaits: LaneWait) {
+        let user = self[id].user;
         if mem::replace(&mut self[id].awaits, awaits) == LaneWait::Turn {
-            self.queue.retain(|other| *other != id);
+            self.queue.retain(user, |other| *other != id);
         }
         if awaits == LaneWait::Turn {
-            self.queue.push_back(id);
+            self.queue.push_back(user, id);
         }
     }
 
-    /// Puts lanes at the front of the queue, in their order.
+    /// Puts lanes before the other lanes of their users, in their order.
     pub fn resume(&mut self, ids: &[LaneId]) {
         for &id in ids.iter().rev() {
             self.set(id, LaneWait::Holder);
             self[id].awaits = LaneWait::Turn;
-            self.queue.push_front(id);
+            self.queue.push_front(self.all[id].user, id);
         }
     }
 

@@ -42,6 +42,9 @@
 //! only if that round does. Below feature level 9, a job waits if it needs a key of an entry in
 //! flight.
 //!
+//! **Turns.** Users share the interpreter by the time that their scripts take. While there are
+//! several users, a slow script moves to another interpreter and thread (`long_runs.rs`).
+//!
 //! **Order.** An entry names the proposals that hold earlier steps of its lanes, and only a prefix
 //! of the entry may take effect. So the steps that count are always a prefix of the client's
 //! pipeline. All other steps run again, or go back to the client's connection.
@@ -62,6 +65,8 @@
 //! | file | idea |
 //! |---|---|
 //! | `lane` | the jobs of one client, and the queue of clients |
+//! | `fair_queue` | users take turns |
+//! | `long_runs` | a slow script leaves the interpreter to the other users |
 //! | `launch` | fills a round, and makes its request |
 //! | `linger` | lets rounds grow while the clients are slower than the node |
 //! | `loading` | lets a job wait for its cold values, while others run |
@@ -69,6 +74,7 @@
 //! | `host`, `memory` | the calls and the bounds of a running script |
 //! | `requests` | the rounds in flight, and their dependencies |
 //! | `settle` | turns answers into replies, or into further runs |
+//! | `own_writes` | keeps a script's own writes from its client's cache (NOLOOP) |
 //! | `contention` | the keys that others keep changing |
 //! | `placement` | the table that decides where a script runs next |
 //! | `claim` | the keys that the leader keeps free for this node |
@@ -95,12 +101,15 @@
 mod claim;
 mod contention;
 mod delegation;
+mod fair_queue;
 mod host;
 mod lane;
 mod launch;
 mod linger;
 mod loading;
+mod long_runs;
 mod memory;
+mod own_writes;
 mod placement;
 mod requests;
 mod round;
@@ -111,7 +120,9 @@ mod speculator;
 mod tests;
 
 pub use delegation::{DelegatedCalls, LeaderReport};
+pub use fair_queue::UserId;
 pub use host::{ScriptNode, ScriptTask};
+pub use long_runs::{LONG_RUNNERS, LongRun, LongRunEnd, LongRunner};
 pub use requests::ScriptShell;
 
 use std::collections::VecDeque;
@@ -128,10 +139,13 @@ use nodesync_store::Savepoint;
 use self::claim::Claim;
 use self::contention::Contention;
 use self::delegation::{DelegatedRound, Delegator};
+use self::fair_queue::FairQueue;
 use self::host::{MEMORY_IS_HELD, MEMORY_LIMIT_MIN};
 use self::lane::{Lane, LaneId, LaneWait, Lanes};
 use self::linger::Linger;
+use self::long_runs::LongRuns;
 use self::requests::{InFlightRequest, RequestPurpose, Requests};
+use self::round::SLICE;
 use self::speculator::Speculator;
 use crate::speculation::Speculation;
 use nodesync_service::Request;
@@ -143,6 +157,10 @@ const SPECULATING_MAX: Duration = Duration::from_millis(2);
 /// A long claim lasts this much longer than a script may run. The margin covers the claim's commit,
 /// and the trip of the script's entry to the leader.
 const CLAIM_MARGIN: Duration = Duration::from_secs(1);
+/// The cache of compiled scripts grows by at most `maxmemory` divided by this, …
+const CACHE_DIVISOR: usize = 16;
+/// … and by at most this many bytes.
+const CACHE_BYTES_MAX: usize = 256 << 20;
 
 /// Schedules and runs the script jobs of a node's clients. `L` is the address for a job's result.
 pub struct Scripts<L> {
@@ -174,10 +192,11 @@ pub struct Scripts<L> {
     /// The commands that finished jobs of other nodes have called, for this node's MONITOR.
     shown: Vec<MonitorLine>,
     /// The transactions across groups that wait for a run.
-    speculations: VecDeque<(Ticket, Box<Speculation>)>,
+    speculations: FairQueue<(Ticket, Box<Speculation>)>,
     /// The transactions across groups that have had their run.
     speculated: Vec<(Ticket, Box<Speculation>)>,
     speculator: Speculator,
+    long_runs: LongRuns,
 }
 
 impl<L> Scripts<L> {
@@ -201,30 +220,40 @@ impl<L> Scripts<L> {
             conflicts: 0,
             claim: None,
             shown: Vec::new(),
-            speculations: VecDeque::new(),
+            speculations: FairQueue::new(),
             speculated: Vec::new(),
             speculator: Speculator::default(),
+            long_runs: LongRuns::default(),
         }
     }
 
     /// Queues a job that a client has made at `now`. Its result will come with `reply_to`.
     pub fn submit(&mut self, now: Now, reply_to: L, job: Job) {
-        self.lanes.submit(reply_to, job, self.requests.next_ticket, now + self.timeout);
+        self.submit_as(now, UserId::of(job.caller.user_name()), reply_to, job);
+    }
+
+    /// Queues a job as [`Scripts::submit`] does, and lets it take turns as a job of `user`.
+    #[inline]
+    pub fn submit_as(&mut self, now: Now, user: UserId, reply_to: L, job: Job) {
+        self.long_runs.note_user(now, user);
+        self.lanes.submit(reply_to, job, user, self.requests.next_ticket, now + self.timeout);
     }
 
     /// Queues a transaction across groups for one run.
     pub fn speculate(&mut self, ticket: Ticket, speculation: Box<Speculation>) {
-        self.speculations.push_back((ticket, speculation));
+        self.speculations.push_back(speculation.user(), (ticket, speculation));
     }
 
     /// Drops the suspended script of a transaction across groups that will not come back.
     pub fn abandon(&mut self, ticket: Ticket) {
         self.speculator.abandon(ticket);
+        self.long_runs.abandon(ticket);
     }
 
     /// The number of suspended functions, or of suspended scripts of EVAL.
     pub fn suspended(&self, is_function: bool) -> usize {
-        self.speculator.suspended().filter(|kind| *kind == is_function).count()
+        let suspended = self.speculator.suspended().chain(self.long_runs.suspended());
+        suspended.filter(|kind| *kind == is_function).count()
     }
 
     /// Takes the transactions across groups that have run.
@@ -283,7 +312,8 @@ impl<L> Scripts<L> {
 
     /// True if [`Scripts::work`] has a round to run.
     pub fn has_round(&self) -> bool {
-        !self.speculations.is_empty()
+        self.speculations.front().is_some()
+            || self.long_runs.has_ended()
             || self.has_own_round()
             || self.has_delegated_round()
             || self.loading.iter().any(|id| !self.lanes[*id].is_loading())
@@ -325,13 +355,15 @@ impl<L> Scripts<L> {
             self.lanes.resume(&[id]);
         }
         self.resume_loaded();
-        // Transactions across groups may hold locks, so they run first. All that run in this call
-        // return to their coordinator together.
-        while let Some((ticket, speculation)) =
-            self.speculations.pop_front_if(|_| node.now().since(now) < SPECULATING_MAX)
-        {
-            let speculation = self.speculator.run(node, &mut self.engine, ticket, *speculation);
-            self.speculated.push((ticket, Box::new(speculation)));
+        if self.engine.has_large_cache() {
+            self.size_cache(&**node);
+        }
+        if self.long_runs.has_ended() {
+            self.end_long_runs(node, shell);
+        }
+        // Transactions across groups may hold locks, so they run first.
+        if self.speculations.front().is_some() {
+            self.run_speculations(node, now);
         }
         if self.contention.is_on(now) && node.is_leader() && self.claims_ahead(now, shell) {
             return;
@@ -354,6 +386,47 @@ impl<L> Scripts<L> {
         self.launch(now, node, shell);
     }
 
+    /// Lets the interpreter keep all loaded scripts compiled, within a share of the node's memory.
+    #[cold]
+    fn size_cache(&mut self, node: &dyn ScriptNode) {
+        let store = node.store();
+        let scripts = store.scripts.count() + store.libraries().iter().len();
+        let bytes_max = node.maxmemory().map_or(CACHE_BYTES_MAX, |bytes| bytes / CACHE_DIVISOR);
+        self.engine.size_cache(scripts, store.script_bytes(), bytes_max.min(CACHE_BYTES_MAX));
+    }
+
+    /// Runs transactions across groups. All that run in one call return to their coordinator
+    /// together.
+    fn run_speculations(&mut self, node: &Rc<dyn ScriptNode>, begun: Now) {
+        if self.lanes.front().is_some() {
+            self.long_runs.note_user(begun, self.lanes.queue.user());
+        }
+        while node.now().since(begun) < SPECULATING_MAX {
+            let user = self.speculations.user();
+            if self.speculations.is_contested() {
+                self.long_runs.note_rival(begun);
+            }
+            let Some((ticket, mut speculation)) = self.speculations.pop() else { return };
+            let turn = self.long_runs.begin_turn(node.now(), user);
+            let is_slow = turn.is_shared && speculation.took >= SLICE;
+            if !is_slow && !self.long_runs.has_suspended(ticket) {
+                let engine = &mut self.engine;
+                *speculation = self.speculator.run(node, engine, ticket, *speculation, Some(turn));
+                self.speculations.charge(user, speculation.took);
+                if !speculation.is_preempted {
+                    self.speculated.push((ticket, speculation));
+                    continue;
+                }
+                self.long_runs.note_rival(node.now());
+            }
+            self.begin_long_speculation(user, ticket, speculation);
+        }
+        // The next round must not keep the interpreter from the remaining transactions.
+        if self.speculations.front().is_some() {
+            self.long_runs.note_user(begun, self.speculations.user());
+        }
+    }
+
     /// Claims the contended keys before the leader's next rounds. Returns true if it has asked for
     /// the claim, which as a rule is granted by the next call of [`Scripts::work`].
     fn claims_ahead(&mut self, now: Now, shell: &mut dyn ScriptShell) -> bool {
@@ -370,7 +443,7 @@ impl<L> Scripts<L> {
         if self.claim.is_some() || !has_own_round && !self.has_delegated_round() {
             return false;
         }
-        let keys = self.contention.keys(now);
+        let keys = self.long_runs.unclaimed(self.contention.keys(now));
         self.requests.claim(now, shell, Claim::shared(keys), Vec::new());
         true
     }
@@ -409,9 +482,12 @@ impl<L> Scripts<L> {
         }
         self.end_claim(now, shell);
         let keys = self.lanes[id].attempts.long_claim.take().unwrap_or_default();
-        // The leader would ignore a standby's claim. The job tries again after the other jobs, and
-        // may still be delegated.
-        if node.is_standby() {
+        // The leader would ignore a standby's claim, and a second long claim would end the first.
+        // The job tries again after the other jobs, and may still be delegated.
+        if self.long_runs.holds_claim() {
+            self.lanes[id].attempts.losses.take_back_long_claim();
+        }
+        if node.is_standby() || self.long_runs.holds_claim() {
             self.lanes[id].attempts.is_slow = false;
             return self.lanes.set(id, LaneWait::Turn);
         }
@@ -451,8 +527,9 @@ impl<L> Scripts<L> {
         true
     }
 
-    /// Ends all jobs with an error, because the node stops.
+    /// Ends all jobs with an error, because the node stops. All long runs must have ended.
     pub fn refuse_all(&mut self) {
+        self.return_lent_jobs();
         for id in self.lanes.open() {
             let request = self.lanes[id].in_flight().and_then(|ticket| self.requests.find(ticket));
             let unserved = match request.map(|request| &request.purpose) {

@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use nodesync_base::types::{Consumer, Reserved, Shortage, WorkingMemory};
 
-/// A round always gets this much, and reserves nothing for it. One round runs at a time.
+/// A round always gets this much, and reserves nothing for it. Each interpreter has one round.
 pub(super) const SMALL_BYTES: usize = 2 << 20;
 
 /// The pool is asked again when the need has changed by this much.

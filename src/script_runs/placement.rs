@@ -47,6 +47,13 @@ pub(super) struct LostRuns {
     pub was_declined: bool,
 }
 
+impl LostRuns {
+    /// Forgets a long claim under which the unit could not run, so that its next one is no wider.
+    pub fn take_back_long_claim(&mut self) {
+        self.long_claims = self.long_claims.saturating_sub(1);
+    }
+}
+
 /// The event that asks for a placement, with the facts that matter at that event.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum PlacementEvent {

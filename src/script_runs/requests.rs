@@ -161,6 +161,8 @@ pub(super) struct InFlightRequest {
     pub is_full: bool,
     /// True if no other round may begin: this one takes much memory, or changes more than its keys.
     pub is_exclusive: bool,
+    /// True if the round's only job wants no invalidations for its own changes (NOLOOP).
+    pub is_no_loop: bool,
     /// The working memory of the entry and of the results.
     pub _reserved: Option<Reserved>,
     /// The claim that the request begins, or ends together with the effects of its round.
@@ -272,6 +274,7 @@ impl Requests {
             is_aborted: false,
             is_full: false,
             is_exclusive: false,
+            is_no_loop: false,
             _reserved: None,
             claim: None,
             delegated: Vec::new(),

@@ -35,12 +35,12 @@ use nodesync_protocol::{
     AuditEvent, AuditKind, Caller, ForwardedEnd, Job, JobEnd, JobStep, MonitorLine, Permits,
     ReadConsistency, Reply, ScriptCall, ScriptConn, script_reply,
 };
-use nodesync_store::{OptimisticTransaction, ReadWriteSet, Savepoint, StagedWrites};
+use nodesync_store::{NewText, OptimisticTransaction, ReadWriteSet, Savepoint, StagedWrites, Store};
 
 use self::invocation::Callee;
 use super::host::{
     BlockedKeys, Interrupted, JobMessages, KILLED, MEMORY_LIMIT_MIN, ScriptHost, ScriptNode,
-    ScriptTask, Workspace,
+    ScriptTask, Turn, Workspace,
 };
 use super::lane::LaneId;
 use super::requests::{LaunchedUnit, TentativeResult};
@@ -56,9 +56,11 @@ const LARGE_BYTES: usize = 16 << 20;
 
 /// While other clients wait for their replies, a job may take this long. A slower job is
 /// interrupted, and runs again in a round of its own.
-const SLICE: Duration = Duration::from_millis(20);
+pub(super) const SLICE: Duration = Duration::from_millis(20);
 
 const NO_SCRIPT: &str = "NOSCRIPT No matching script. Please use EVAL.";
+const TOO_MANY_SCRIPTS: &str = "OOM the loaded scripts and functions have reached \
+    'maxmemory-scripts': run SCRIPT FLUSH, or raise it";
 const WRITE_FLAG: &str = "ERR Can not execute a script with write flag using *_ro command.";
 
 /// The circumstances under which a unit runs.
@@ -73,6 +75,7 @@ pub(super) struct RunConditions {
 /// A batch of jobs that share one optimistic transaction.
 pub(super) struct Round {
     node: Rc<dyn ScriptNode>,
+    store: Arc<Store>,
     host: Rc<RefCell<ScriptHost>>,
     consistency: ReadConsistency,
     begun: Now,
@@ -82,6 +85,17 @@ pub(super) struct Round {
     launched_bytes: usize,
     /// True once the stage holds the writes of an interrupted job. No further job may run on them.
     is_spoiled: bool,
+}
+
+/// A round of one unit on its way from the thread that has run it to the scheduler.
+pub(super) struct DetachedRound {
+    transaction: OptimisticTransaction,
+    consistency: ReadConsistency,
+    savepoint: Savepoint,
+    result_bytes: usize,
+    reserved: Option<Reserved>,
+    shown: Vec<MonitorLine>,
+    audited: Vec<AuditEvent>,
 }
 
 impl Round {
@@ -96,12 +110,23 @@ impl Round {
             node.clock(),
             consistency != ReadConsistency::Strong,
         );
+        Round::of_transaction(node, transaction, consistency, busy)
+    }
+
+    #[inline]
+    fn of_transaction(
+        node: &Rc<dyn ScriptNode>,
+        transaction: OptimisticTransaction,
+        consistency: ReadConsistency,
+        busy: Vec<BlockedKeys>,
+    ) -> Round {
         let savepoint = transaction.savepoint();
         let mut host = ScriptHost::new(Workspace::new(Rc::clone(node), transaction, busy));
         host.workspace.passes_locks = consistency == ReadConsistency::Local;
         let host = Rc::new(RefCell::new(host));
         Round {
             node: Rc::clone(node),
+            store: node.store(),
             host,
             consistency,
             begun: node.now(),
@@ -109,6 +134,33 @@ impl Round {
             launched_bytes: 0,
             is_spoiled: false,
         }
+    }
+
+    /// Ends the part of a round that belongs to this thread. The round has launched no unit.
+    pub fn detach(self) -> DetachedRound {
+        let (consistency, savepoint) = (self.consistency, self.savepoint);
+        let Workspace { transaction, result_bytes, memory, shown, audited, .. } =
+            self.into_workspace();
+        let reserved = memory.reserved;
+        DetachedRound { transaction, consistency, savepoint, result_bytes, reserved, shown, audited }
+    }
+
+    /// Goes on with a round that another thread has run. It takes no further job.
+    pub fn attach(node: &Rc<dyn ScriptNode>, detached: DetachedRound) -> Round {
+        let DetachedRound { transaction, consistency, savepoint, .. } = detached;
+        let round = Round::of_transaction(node, transaction, consistency, Vec::new());
+        round.with(|workspace| {
+            workspace.result_bytes = detached.result_bytes;
+            workspace.memory.reserved = detached.reserved;
+            workspace.shown = detached.shown;
+            workspace.audited = detached.audited;
+        });
+        Round { savepoint, is_spoiled: true, ..round }
+    }
+
+    /// Lets the round's scripts be preempted at the end of this turn.
+    pub fn set_turn(&mut self, turn: Option<Turn>) {
+        self.with(|workspace| workspace.turn = turn);
     }
 
     /// Lets the round run on the writes of these rounds in flight.
@@ -327,7 +379,7 @@ impl Round {
             messages.hold();
         }
         self.with(|workspace| workspace.messages = messages);
-        let has_groups = !job.is_forwarded() && self.node.store().has_groups();
+        let has_groups = !job.is_forwarded() && self.store.has_groups();
         if has_groups && !is_speculative {
             let needs_groups = |step| self.needs_groups(step, job.has_searched && at == 0);
             // A change of libraries is forwarded to the metadata group, then to all others.
@@ -337,7 +389,7 @@ impl Round {
         }
         if job.is_forwarded()
             && job.steps.iter().any(JobStep::changes_libraries)
-            && self.node.store().layout().is_some_and(|layout| !layout.keeps_metadata())
+            && self.store.layout().is_some_and(|layout| !layout.keeps_metadata())
         {
             return Err(Interrupted::Elsewhere(METADATA_SLOT));
         }
@@ -445,7 +497,7 @@ impl Round {
         job: &mut Job,
         at: usize,
     ) -> Result<Reply, Interrupted> {
-        let timer = &self.node.store().timer;
+        let timer = &self.store.timer;
         let is_timed = match &job.steps[at] {
             JobStep::Run(_) => true,
             // A write is timed where it is applied.
@@ -488,6 +540,12 @@ impl Round {
             }
             JobStep::Load(text) => {
                 let sha = nodesync_lua::sha(text);
+                let is_known = self.with(|it| it.transaction.script(&sha)).is_some();
+                if !is_known && !self.admits_script(caller, &sha, text.len()) {
+                    // Another node may just have loaded it, or have flushed the scripts.
+                    self.with(|it| it.check_fresh())?;
+                    return Ok(Reply::error(TOO_MANY_SCRIPTS));
+                }
                 if let Err(error) = engine.compile(&sha, text) {
                     return Ok(script_reply(Resp::Error(error)));
                 }
@@ -563,7 +621,11 @@ impl Round {
             return Ok(Reply::Unserved(caller.oom_reason().into()));
         }
         let may_store = caller.growth_refusal.is_none();
-        if known.is_none() && may_store && self.consistency != ReadConsistency::Local {
+        if known.is_none()
+            && may_store
+            && self.consistency != ReadConsistency::Local
+            && self.admits_script(caller, &sha, text.len())
+        {
             self.with(|workspace| {
                 workspace.transaction.add(Scripted::Load { sha: &sha, text, is_kept: false })
             });
@@ -573,6 +635,12 @@ impl Round {
         let callee = Callee { sha: &sha, text, function: None };
         let result = self.invoke(engine, callee, call, caller, permits)?;
         self.finish_script(result, caller)
+    }
+
+    /// True if a new text of the caller, which adds `len` bytes, fits into `maxmemory-scripts`.
+    fn admits_script(&self, caller: &Caller, sha: &[u8], len: usize) -> bool {
+        let text = NewText { user: caller.user_name(), sha, len, bytes_max: caller.script_bytes_max() };
+        self.with(|it| it.transaction.admits_script(text))
     }
 
     /// Makes the reply of a script that has returned.
@@ -651,7 +719,13 @@ impl Round {
 
     /// Ends the round, and drops the writes of an unfinished last unit.
     pub fn end(self) -> ReadWriteSet {
+        let savepoint = self.savepoint;
+        self.into_workspace().transaction.finish_at(savepoint)
+    }
+
+    #[inline]
+    fn into_workspace(self) -> Workspace {
         let host = Rc::into_inner(self.host).expect("the engine keeps no host after a run");
-        host.into_inner().workspace.transaction.finish_at(self.savepoint)
+        host.into_inner().workspace
     }
 }

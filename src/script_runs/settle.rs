@@ -23,6 +23,7 @@ use nodesync_store::Store;
 use super::Scripts;
 use super::claim::Claim;
 use super::lane::{Lane, LaneId};
+use super::own_writes;
 use super::placement::{Delegable, Placement, PlacementEvent, place};
 use super::requests::{
     InFlightRequest, LaunchedUnit, ReadOnlyRound, RequestPurpose, TentativeResult, lanes_of,
@@ -77,8 +78,14 @@ impl<L> Scripts<L> {
                 lane.ticked_at = Some(ticket);
             }
         }
+        let is_claim = matches!(purpose, RequestPurpose::Claim);
         match purpose {
             RequestPurpose::Commit(read_set) => {
+                if request.is_no_loop
+                    && let Some(staged) = &request.staged
+                {
+                    own_writes::note(store, staged, &read_set, &mut ran);
+                }
                 let outcomes = outcomes.unwrap_or_default();
                 if let Some(id) = proposal.filter(|id| store.completions.version_of(*id).is_none())
                 {
@@ -100,6 +107,11 @@ impl<L> Scripts<L> {
             RequestPurpose::Wait => {}
         }
         self.lanes.resume(&waiting);
+        // The next round uses up the claim, so it must begin with the lane that has asked for it.
+        if is_claim && let Some(&id) = waiting.first() {
+            let user = self.lanes[id].user;
+            self.lanes.queue.pin(user);
+        }
     }
 
     /// Takes a request that was not served.

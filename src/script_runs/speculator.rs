@@ -16,7 +16,7 @@ use nodesync_lua::Engine;
 use nodesync_protocol::{JobStep, Reply};
 use nodesync_service::Ticket;
 
-use super::host::{KILLED, MEMORY_LIMIT_MIN, ScriptNode};
+use super::host::{KILLED, MEMORY_LIMIT_MIN, ScriptNode, Turn};
 use super::round::SpeculativeRun;
 use crate::speculation::{Speculation, TransactionPart};
 
@@ -46,24 +46,25 @@ impl Speculator {
         shared: &mut Engine,
         ticket: Ticket,
         mut speculation: Speculation,
+        turn: Option<Turn>,
     ) -> Speculation {
         let is_killed = fail_killed_scripts(&**node, &mut speculation.client_parts);
         let libraries = node.store().libraries().digest();
         let suspended = self.suspended.remove(&ticket).map(|(run, _)| run);
         // A function must not read data that was written after its library was replaced.
         if let Some(run) = suspended.filter(|run| !is_killed && run.libraries == libraries) {
-            return self.advance(&**node, ticket, run, speculation);
+            return self.advance(&**node, ticket, run, speculation, turn);
         }
         speculation.branches.begin_run();
         let mut run = SpeculativeRun::new(node);
         if speculation.branches.runs() <= node.runs_before_suspension()
             || self.suspended.len() >= SUSPENDED_MAX
         {
-            return run.advance(shared, speculation);
+            return run.advance(shared, speculation, turn);
         }
         speculation.branches.allow_waiting();
         let engine = self.spare.take().unwrap_or_else(|| Engine::suspendable(MEMORY_LIMIT_MIN));
-        self.advance(&**node, ticket, SuspendableRun { run, engine, libraries }, speculation)
+        self.advance(&**node, ticket, SuspendableRun { run, engine, libraries }, speculation, turn)
     }
 
     fn advance(
@@ -72,9 +73,10 @@ impl Speculator {
         ticket: Ticket,
         mut suspendable: SuspendableRun,
         speculation: Speculation,
+        turn: Option<Turn>,
     ) -> Speculation {
         let SuspendableRun { run, engine, .. } = &mut suspendable;
-        let mut speculation = run.advance(engine, speculation);
+        let mut speculation = run.advance(engine, speculation, turn);
         if engine.is_suspended() {
             let bytes = engine.used_bytes() + run.bytes();
             if let Ok(mut reserved) =
@@ -85,7 +87,7 @@ impl Speculator {
                 return speculation;
             }
             speculation.branches.forbid_waiting();
-            speculation = run.advance(engine, speculation);
+            speculation = run.advance(engine, speculation, turn);
         }
         self.spare = Some(suspendable.engine);
         speculation
@@ -94,6 +96,11 @@ impl Speculator {
     /// Drops the suspended run of a transaction.
     pub fn abandon(&mut self, ticket: Ticket) {
         self.suspended.remove(&ticket);
+    }
+
+    /// If a script of this transaction is suspended: whether it is a function.
+    pub fn suspended_as(&self, ticket: Ticket) -> Option<bool> {
+        self.suspended.get(&ticket).map(|(suspended, _)| suspended.run.is_in_function())
     }
 
     /// For each suspended script, whether it is a function.

@@ -7,6 +7,7 @@ use nodesync_raft::replica::{TombstoneMemory, full_mark};
 
 use crate::Store;
 use crate::indexes::{BuildLimits, WriteWindow};
+use crate::metadata::script_bound::NewText;
 use crate::records::slot::slot_of;
 
 /// The result of [`Store::measure`], in bytes.
@@ -81,6 +82,17 @@ impl Store {
             evictable,
             applied,
         }
+    }
+
+    /// About the memory of all texts of scripts and functions.
+    pub fn script_bytes(&self) -> usize {
+        let bytes = self.scripts.read().bytes();
+        bytes + self.metadata.libraries.memory()
+    }
+
+    /// True if a text fits into `maxmemory-scripts`, beside texts on their way to the log.
+    pub fn admits_script(&self, text: NewText<'_>, pending_bytes: usize) -> bool {
+        text.bytes_max == 0 || self.scripts.authors.admit(text, self.script_bytes() + pending_bytes)
     }
 
     /// The part of [`Store::memory`] that is neither in records nor derived from them.

@@ -1,6 +1,7 @@
 //! The scripts of the fake node: the real scheduler and interpreter, whose requests are answered at
 //! once.
 
+use std::cell::RefCell;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
@@ -57,16 +58,45 @@ impl ScriptShell for Asked {
     }
 }
 
+thread_local! {
+    static KEPT: RefCell<Option<Scripts<()>>> = const { RefCell::new(None) };
+}
+
+fn new_scripts() -> Scripts<()> {
+    Scripts::new(Duration::from_secs(1))
+}
+
+/// Lets all jobs of `act` share one interpreter, as in a node. Otherwise each job gets a new one,
+/// so that no case depends on an earlier one.
+#[allow(dead_code, reason = "only the tests of growth look at the cache of compiled scripts")]
+pub fn keeping_interpreter<T>(act: impl FnOnce() -> T) -> T {
+    KEPT.set(Some(new_scripts()));
+    let result = act();
+    KEPT.set(None);
+    result
+}
+
 /// Runs a job to its end. `answer` serves its requests.
 pub fn run(job: Job, store: Arc<Store>, answer: impl Fn(Request) -> Answer) -> JobEnd {
-    let node: Rc<dyn ScriptNode> = Rc::new(Node(Arc::clone(&store)));
-    let mut scripts = Scripts::new(Duration::from_secs(1));
+    KEPT.with_borrow_mut(|kept| match kept {
+        Some(scripts) => run_in(scripts, job, &store, &answer),
+        None => run_in(&mut new_scripts(), job, &store, &answer),
+    })
+}
+
+fn run_in(
+    scripts: &mut Scripts<()>,
+    job: Job,
+    store: &Arc<Store>,
+    answer: &dyn Fn(Request) -> Answer,
+) -> JobEnd {
+    let node: Rc<dyn ScriptNode> = Rc::new(Node(Arc::clone(store)));
     scripts.submit(Now(0), (), job);
     loop {
         let mut asked = Asked::default();
         scripts.work(&node, &mut asked);
         for (ticket, request) in asked.0 {
-            scripts.answered(Now(0), &store, ticket, answer(request));
+            scripts.answered(Now(0), store, ticket, answer(request));
         }
         if let Some(((), end)) = scripts.take_ended().next() {
             return end;

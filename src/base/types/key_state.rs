@@ -71,6 +71,14 @@ impl KeyState {
         Some(KeyState::Content(xxh3_64_with_seed(&expiry.to_le_bytes(), value), has_exact_expiry))
     }
 
+    /// The version of the key's value, if the state names one.
+    pub fn version_of_value(self) -> Option<Version> {
+        match self {
+            KeyState::Present(version) | KeyState::PresentUntil(version, _) => Some(version),
+            _ => None,
+        }
+    }
+
     /// True if it describes the result of a write in flight.
     pub fn is_inherited(self) -> bool {
         matches!(self, KeyState::WrittenBy(..) | KeyState::Content(..))

@@ -202,6 +202,13 @@ impl LeftOut {
         let (database, key) = Database::split(name);
         LeftOut { key: Some((database.0.into(), key.to_vec())), reason }
     }
+
+    /// The text for an error of a node, such as `'cart:7' in database 2: NodeSync has no arrays`.
+    /// INFO finds the key in this form, and leaves it out.
+    pub fn quoted(&self) -> String {
+        let Some((database, key)) = &self.key else { return self.reason.to_string() };
+        format!("'{}' in database {database}: {}", key.escape_ascii(), self.reason)
+    }
 }
 
 /// Such as `cart:7 (database 2): NodeSync has no arrays`.

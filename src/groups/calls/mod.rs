@@ -79,6 +79,7 @@ pub(crate) enum Purpose {
     Gossip(GossipPurpose),
     Wait(GroupId, u64),
     Scripts(u64),
+    CachedKeys(GroupId),
     ScriptHandover(u64),
     Search(u64),
     Relay(u64),

@@ -12,7 +12,7 @@ use nodesync_base::clock::Now;
 use nodesync_base::types::groups::{GossipReport, GroupStep, MESSAGES_SLOT, METADATA_SLOT};
 use nodesync_base::types::{Failure, GroupId, Rejected, Unknown};
 use nodesync_commands::GroupStepExt;
-use nodesync_protocol::{ForwardedEnd, Job, JobEnd, ReadConsistency, Reply};
+use nodesync_protocol::{ForwardedEnd, Job, JobEnd, KeyVersions, ReadConsistency, Reply};
 use nodesync_service::plan::jobs::JobPlanner;
 use nodesync_service::plan::{MessageRule, Plan};
 use nodesync_store::downgrade_metadata;
@@ -36,6 +36,8 @@ pub(crate) struct JobForwarding {
     needs_transaction: bool,
     /// Set once the metadata group has changed the libraries.
     rollout: Option<LibraryRollout>,
+    /// The versions of the job's keys that the latest response has brought.
+    versions: Vec<KeyVersions>,
 }
 
 /// Why a job has not left this node.
@@ -69,6 +71,7 @@ impl JobForwarding {
             asked: GroupId::FIRST,
             needs_transaction: false,
             rollout: None,
+            versions: Vec::new(),
         }
     }
 
@@ -125,6 +128,12 @@ impl JobForwarding {
         self.job
     }
 
+    /// The job's client, and the versions that the job has left, if its group has returned any.
+    pub fn take_versions(&mut self) -> Option<(u64, Vec<KeyVersions>)> {
+        let versions = std::mem::take(&mut self.versions);
+        (!versions.is_empty()).then(|| (self.job.caller.client_id(), versions))
+    }
+
     /// The result of a job whose deadline has passed.
     pub fn overdue(&mut self, error: Rejected) -> JobEnd {
         self.job.unserved_elsewhere(match self.rollout {
@@ -164,7 +173,10 @@ impl JobForwarding {
             self.anchor.map_or(cx.hints.own(), |slot| cx.hints.owner(slot))
         };
         downgrade_job(&mut self.job, cx.hints.level(self.asked));
-        self.job.returns_messages = cx.hints.reached_rules(self.asked).orders_messages;
+        let rules = cx.hints.reached_rules(self.asked);
+        self.job.returns_messages = rules.orders_messages;
+        self.job.returns_versions =
+            self.job.no_loop && self.job.tracks_keys && rules.returns_key_states;
         // The messages of a MULTI keep their order only if they return to this node, or go through
         // a log.
         let loses_positions = self.job.is_transaction
@@ -203,8 +215,13 @@ impl JobForwarding {
             return Some(self.job.done_elsewhere(replies));
         }
         let changes_libraries = self.job.forwarded_changes_libraries();
+        self.versions.clear();
         let end = match ended {
-            Ok(Body::Job(bytes)) => self.job.take_forwarded_end(&bytes),
+            Ok(Body::Job(bytes)) => {
+                let (versions, end) = KeyVersions::split(&bytes);
+                self.versions = versions;
+                self.job.take_forwarded_end(end)
+            }
             Ok(_) => None,
             Err(unserved) if unserved.is_lack_of_space() && self.job.bundle_len > 1 => {
                 return self.split();

@@ -5,8 +5,10 @@
 //! - `fan_out` divides the commands of one request among groups, and merges their results.
 //! - `job_forwarding` takes a script to the owner of its keys.
 //! - `script_cache` makes the script caches of all groups look like one.
+//! - `cached_keys` polls the keys of other groups that clients with NOLOOP cache.
 //! - `fetches` and `remote_replies` pull long responses and long replies.
 
+mod cached_keys;
 mod fan_out;
 pub(crate) mod fetches;
 mod job_forwarding;

@@ -27,6 +27,7 @@ use nodesync_service::plan::Plan;
 use nodesync_service::retry::RetrySchedule;
 use nodesync_service::{Answer, Answers, ForwardedRequest, Rendering, ReplyTo, RoutedCommand};
 
+use super::cached_keys::CachedKeys;
 use super::fan_out::{CommandOrder, FanOut, Round, SubRequest};
 use super::job_forwarding::{JobForwarding, Unsent, choose_bundle};
 use super::script_cache::{CacheChanges, ScriptCache};
@@ -54,6 +55,7 @@ pub(crate) struct Router {
     /// The sub-requests that the transaction coordinator has, by request.
     transactions: BTreeMap<u64, Vec<SubRequest>>,
     pub scripts: ScriptCache,
+    pub cached_keys: CachedKeys,
     last_number: u64,
 }
 
@@ -183,6 +185,7 @@ impl Router {
 
     /// Begins the rounds that are due.
     pub fn tick(&mut self, cx: &mut Context<'_>, coordinator: &mut Coordinator) {
+        self.cached_keys.tick(cx);
         for (number, end) in coordinator.take_ended() {
             self.transaction_ended(cx, number, end);
         }
@@ -459,7 +462,12 @@ impl Router {
         let Some(request) = self.requests.get_mut(&number) else { return };
         let RequestWork::Job(job) = &mut request.task else { return };
         match job.ended(cx, ended) {
-            Some(end) => self.end_job(cx, number, end),
+            Some(mut end) => {
+                if let Some((client, versions)) = job.take_versions() {
+                    self.cached_keys.watch(cx, client, versions, &mut end);
+                }
+                self.end_job(cx, number, end);
+            }
             None => self.round_ended(cx, number),
         }
     }
@@ -544,7 +552,7 @@ impl Router {
 
     /// The time at which [`Router::tick`] has work.
     pub fn next_at(&self) -> Option<Now> {
-        self.agenda.first().map(|(at, _)| *at)
+        self.agenda.first().map(|(at, _)| *at).into_iter().chain(self.cached_keys.next_at()).min()
     }
 
     /// True if no request is under way.

@@ -17,6 +17,7 @@ use nodesync_base::types::{GroupId, Outcome, Unknown, Value};
 use nodesync_commands::{Command, Scripted};
 use nodesync_protocol::{Job, JobEnd, JobStep, Reply};
 use nodesync_service::{Answer, Answers, ReplyTo};
+use nodesync_store::NewText;
 
 use crate::calls::{CallResult, Context, Purpose};
 use crate::wire::message::{Body, Call};
@@ -29,7 +30,13 @@ const HANDOVER_BYTES: usize = 1 << 20;
 
 /// The changes that a job's steps make to the cache, each with the position of its reply.
 #[derive(Debug, Default)]
-pub(crate) struct CacheChanges(Vec<(usize, CacheChange)>);
+pub(crate) struct CacheChanges {
+    changes: Vec<(usize, CacheChange)>,
+    /// The job's user, if there are changes.
+    user: String,
+    /// `maxmemory-scripts`; 0 for no limit.
+    bytes_max: usize,
+}
 
 #[derive(Debug, PartialEq)]
 enum CacheChange {
@@ -43,6 +50,8 @@ enum CacheChange {
 pub(crate) struct ScriptCache {
     waiting: BTreeMap<u64, WaitingJob>,
     last_number: u64,
+    /// The sum of the jobs' `eval_bytes`.
+    eval_bytes: usize,
 }
 
 #[derive(Debug)]
@@ -54,6 +63,15 @@ struct WaitingJob {
     found: BTreeSet<Bytes>,
     /// The positions of the replies to SCRIPT FLUSH.
     flushes: Vec<usize>,
+    /// The length of the job's texts of EVAL that are on their way to this group's log.
+    eval_bytes: usize,
+}
+
+impl WaitingJob {
+    fn new(reply_to: ReplyTo, end: JobEnd, calls: usize) -> WaitingJob {
+        let (found, flushes, eval_bytes) = Default::default();
+        WaitingJob { reply_to, end, calls, found, flushes, eval_bytes }
+    }
 }
 
 impl CacheChanges {
@@ -75,7 +93,11 @@ impl CacheChanges {
             has_flushed |= matches!(change, CacheChange::Flush);
             changes.push((position, change));
         }
-        CacheChanges(changes)
+        if changes.is_empty() {
+            return CacheChanges::default();
+        }
+        let (user, bytes_max) = (job.caller.user_name().into(), job.caller.script_bytes_max());
+        CacheChanges { changes, user, bytes_max }
     }
 }
 
@@ -96,7 +118,7 @@ impl ScriptCache {
         }
         let mut groups = all_groups(cx);
         groups.retain(|group| *group != cx.hints.own() && cx.hints.rules(*group).shares_scripts);
-        let number = self.wait(reply_to.clone(), JobEnd::Elsewhere(job), groups.len(), Vec::new());
+        let number = self.wait(WaitingJob::new(reply_to.clone(), JobEnd::Elsewhere(job), groups.len()));
         for group in groups {
             let call = Call::Scripts(names.iter().cloned().collect());
             cx.call(group, call, Purpose::Scripts(number), cx.after(WAIT_MAX));
@@ -109,7 +131,7 @@ impl ScriptCache {
     pub fn spread(
         &mut self,
         cx: &mut Context<'_>,
-        CacheChanges(mut changes): CacheChanges,
+        CacheChanges { mut changes, user, bytes_max }: CacheChanges,
         end: JobEnd,
         reply_to: ReplyTo,
     ) {
@@ -135,6 +157,16 @@ impl ScriptCache {
         } else {
             all_groups(cx)
         };
+        let mut eval_bytes = 0;
+        // The group that has run SCRIPT LOAD has admitted its text for all groups.
+        changes.retain(|(_, change)| {
+            let CacheChange::Eval(text) = change else { return true };
+            let (sha, len) = (&nodesync_lua::sha(text), text.len());
+            let text = NewText { user: &user, sha, len, bytes_max };
+            let fits = cx.node.store().admits_script(text, self.eval_bytes + eval_bytes);
+            eval_bytes += if fits { len } else { 0 };
+            fits
+        });
         if changes.is_empty() {
             return cx.answers.push(reply_to, Answer::Job(Box::new(end)));
         }
@@ -153,16 +185,17 @@ impl ScriptCache {
         // A group that misses a text can fetch it later. A group that misses a flush would keep
         // serving flushed scripts, so wait longer.
         let deadline = if flushes.is_empty() { cx.after(WAIT_MAX) } else { cx.deadline() };
-        let number = self.wait(reply_to, end, groups.len(), flushes);
+        let job = WaitingJob { flushes, eval_bytes, ..WaitingJob::new(reply_to, end, groups.len()) };
+        let number = self.wait(job);
         let commands = commands.into();
         for group in groups {
             cx.write(group, Bytes::clone(&commands), Purpose::Scripts(number), deadline);
         }
     }
 
-    fn wait(&mut self, reply_to: ReplyTo, end: JobEnd, calls: usize, flushes: Vec<usize>) -> u64 {
+    fn wait(&mut self, waiting: WaitingJob) -> u64 {
         self.last_number += 1;
-        let waiting = WaitingJob { reply_to, end, calls, found: BTreeSet::new(), flushes };
+        self.eval_bytes += waiting.eval_bytes;
         self.waiting.insert(self.last_number, waiting);
         self.last_number
     }
@@ -189,6 +222,8 @@ impl ScriptCache {
         let Some(waiting) = self.waiting.get_mut(&number).filter(|job| job.calls == 0) else {
             return;
         };
+        self.eval_bytes -= mem::take(&mut waiting.eval_bytes);
+        // A text that another group knows is not new, so `maxmemory-scripts` does not refuse it.
         let mut loads = Vec::new();
         mem::take(&mut waiting.found).iter().for_each(|text| put_load(text, false, &mut loads));
         if !loads.is_empty() {
@@ -206,7 +241,7 @@ impl ScriptCache {
 
     /// Answers all jobs, because the node ends.
     pub fn refuse_all(&mut self, answers: &mut Answers) {
-        for WaitingJob { reply_to, .. } in mem::take(&mut self.waiting).into_values() {
+        for WaitingJob { reply_to, .. } in mem::take(self).waiting.into_values() {
             answers.push(reply_to, Answer::Unserved(Unknown::Stopped.into()));
         }
     }

@@ -37,7 +37,7 @@ use nodesync_groups::{
 };
 use nodesync_protocol::{EventClasses, Job, ServerInfo};
 use nodesync_script_runs::speculation::Speculation;
-use nodesync_service::{
+use nodesync_service::{ChangeSource, 
     Answer, ElementCounts, Feed, Inbox, ReplyTo, Request, RequestHandle, SearchJob,
     SubscribersQuery, Ticket,
 };
@@ -204,6 +204,10 @@ impl GroupNode for RealNode<'_> {
     fn submit(&mut self, ticket: Ticket, job: Job) {
         let owner = JobOwner::Call(Arc::clone(&self.shared.groups), ticket);
         self.shared.scripts.submit(self.now(), owner, job);
+    }
+
+    fn invalidate(&mut self, keys: &[Key]) {
+        self.shared.core.caches.changed(keys, ChangeSource::Other);
     }
 
     fn abandon_speculation(&mut self, ticket: Ticket) {

@@ -181,7 +181,7 @@ impl BackupFormat for RdbFile {
         while let RdbPass::StoppedAt(left_out) = self.encode(snapshot, counter)? {
             counter.len = 0;
             self.format = match (&left_out.reason, self.format) {
-                _ if self.is_for_replica() => return Err(io::Error::other(left_out.to_string())),
+                _ if self.is_for_replica() => return Err(io::Error::other(left_out.quoted())),
                 (Reason::FieldExpiries, Format::Redis70) => Format::Redis74,
                 (
                     Reason::StreamState | Reason::DisputedLength,
@@ -189,7 +189,7 @@ impl BackupFormat for RdbFile {
                 ) => Format::Redis88,
                 _ => {
                     let remedy = "nodesync export --form rdb writes the other keys";
-                    return Err(io::Error::other(format!("{left_out}: {remedy}")));
+                    return Err(io::Error::other(format!("{}: {remedy}", left_out.quoted())));
                 }
             };
         }

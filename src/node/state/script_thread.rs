@@ -3,8 +3,9 @@
 //!
 //! A script may run for long, so a connection submits a *job* through a mailbox, and is woken with
 //! the result. A job is a client's scripts and commands (its *steps*) that must take effect in
-//! order. The thread also publishes what it is running, because SCRIPT KILL and FUNCTION STATS must
-//! work while it is busy.
+//! order. Each interpreter also publishes what it is running, because SCRIPT KILL and FUNCTION
+//! STATS must work while it is busy. Beside the thread's own interpreter there are those for *long
+//! runs*: slow scripts that must not hold up other users.
 //!
 //! A script that needs keys of other Raft groups is *suspended* until they answer. It runs
 //! *speculatively*, as part of a transaction that may have to repeat it. A `Ticket` is the number
@@ -17,9 +18,9 @@ use nodesync_base::clock::{Clock, Now};
 use nodesync_base::types::libraries::Libraries;
 use nodesync_base::types::{Proposal, Rejected};
 use nodesync_groups::GroupInput;
-use nodesync_protocol::{Job, JobEnd, JobPredecessor, Reply};
-use nodesync_script_runs::ScriptTask;
+use nodesync_protocol::{AclUser, Job, JobEnd, JobPredecessor, Reply};
 use nodesync_script_runs::speculation::Speculation;
+use nodesync_script_runs::{LONG_RUNNERS, LongRunEnd, ScriptTask, UserId};
 use nodesync_service::{Answer, Delegate, Ticket};
 use parking_lot::{Condvar, Mutex};
 
@@ -27,7 +28,7 @@ use super::groups_thread::GroupsThread;
 use crate::clients::registry::ConnectedClient;
 use crate::threading::mailbox::{Mail, Mailbox};
 
-/// The states of the interpreter.
+/// The states of an interpreter.
 const IDLE: u8 = 0;
 const RUNNING: u8 = 1;
 const RUNNING_FUNCTION: u8 = 2;
@@ -64,17 +65,34 @@ impl JobOwner {
 #[derive(Default)]
 pub struct ScriptThread {
     pub mailbox: Arc<Mailbox<ScriptMail, Condvar>>,
-    state: AtomicU8,
-    /// The running function: its start time, and the first words of its call.
-    function: Mutex<Option<(Now, Vec<Vec<u8>>)>>,
+    /// The interpreter of the thread itself.
+    pub interpreter: Arc<Interpreter>,
+    /// The interpreters for long runs, by the numbers of their runners.
+    pub long_interpreters: [Arc<Interpreter>; LONG_RUNNERS],
     /// The suspended scripts of EVAL, and the suspended functions.
     suspended: [SuspendedScripts; 2],
     /// The number of script runs that were repeated because of a conflict.
     pub conflicts: AtomicU64,
     /// The number of script calls that a leader has run for this node.
     pub delegated: AtomicU64,
-    /// The memory of the Lua interpreter, in bytes.
+}
+
+/// The state that one interpreter publishes.
+#[derive(Default)]
+pub struct Interpreter {
+    state: AtomicU8,
+    function: Mutex<Option<RunningFunction>>,
+    /// The user and the start time of the latest long run.
+    pub long_run: Mutex<(UserId, Now)>,
+    /// The memory of the interpreter between two scripts, in bytes.
     pub lua_bytes: AtomicU64,
+}
+
+struct RunningFunction {
+    begun: Now,
+    user: UserId,
+    /// The first words of the call.
+    words: Vec<Vec<u8>>,
 }
 
 /// The scripts, or the functions, that are suspended until other groups answer.
@@ -98,6 +116,7 @@ pub struct ScriptMail {
     pub delegated_rounds: Vec<(Now, Proposal)>,
     /// The transactions whose suspended scripts will not be resumed.
     pub abandoned: Vec<Ticket>,
+    pub long_runs: Vec<LongRunEnd>,
     /// True if a job's values have been loaded from the disk, or a job may get working memory.
     pub is_poked: bool,
     /// Jobs wake the thread once they have this many steps. `None` while the thread could run no
@@ -114,6 +133,7 @@ impl Mail for ScriptMail {
             || !speculations.is_empty()
             || !delegated_rounds.is_empty()
             || !abandoned.is_empty()
+            || !self.long_runs.is_empty()
             || self.is_poked
             || (!jobs.is_empty() && self.wake_at_steps.is_some_and(|steps| self.steps >= steps))
     }
@@ -179,68 +199,113 @@ impl ScriptThread {
         self.mailbox.wake_for_work();
     }
 
+    /// True if scripts of another user than this one wait in the mailbox.
+    pub fn has_rival(&self, user: UserId) -> bool {
+        self.mailbox.with_mail(|ScriptMail { jobs, speculations, .. }| {
+            jobs.iter().any(|(.., job)| UserId::of(job.caller.user_name()) != user)
+                || speculations.iter().any(|(_, speculation)| speculation.user() != user)
+        })
+    }
+
+    /// The memory of all interpreters between their scripts, in bytes.
+    pub fn lua_bytes(&self) -> u64 {
+        let all = self.long_interpreters.iter().chain([&self.interpreter]);
+        all.map(|interpreter| interpreter.lua_bytes.load(Ordering::Relaxed)).sum()
+    }
+
+    /// All interpreters, in the order in which a client of this user probably means them: the long
+    /// run of its user, the other long runs by age, and then the short scripts.
+    fn by_concern(&self, user: UserId) -> Vec<&Interpreter> {
+        let mut all: Vec<&Interpreter> = self.long_interpreters.iter().map(Arc::as_ref).collect();
+        all.sort_by_cached_key(|interpreter| {
+            let (owner, begun) = *interpreter.long_run.lock();
+            (owner != user, begun)
+        });
+        all.push(&self.interpreter);
+        all
+    }
+
+    /// Answers SCRIPT KILL or FUNCTION KILL, which end one script. If none of that kind is running,
+    /// kills the suspended ones.
+    pub fn kill(&self, now: Now, user: &AclUser, is_function: bool) -> Reply {
+        let running = if is_function { RUNNING_FUNCTION } else { RUNNING };
+        let kill = |Interpreter { state, .. }: &Interpreter| {
+            let was = state.compare_exchange(running, KILLED, Ordering::Relaxed, Ordering::Relaxed);
+            matches!(was, Ok(_) | Err(KILLED))
+        };
+        if self.by_concern(UserId::of(user.name())).into_iter().any(kill) {
+            return Reply::OK;
+        }
+        if self.suspended(is_function).count.load(Ordering::Relaxed) == 0 {
+            return Reply::NOT_BUSY;
+        }
+        *self.suspended(is_function).killed_at.lock() = Some(now);
+        Reply::OK
+    }
+
+    /// Answers FUNCTION STATS for a client of this user.
+    pub fn function_stats(&self, now: Now, user: &AclUser, libraries: &Libraries) -> Reply {
+        let id = UserId::of(user.name());
+        let describe = |function: &RunningFunction| {
+            // The keys and the arguments are the data of the function's user.
+            let sees_all = function.user == id || user.rights().is_unlimited();
+            let words = if sees_all { &function.words[..] } else { &function.words[..2] };
+            Reply::fields([
+                ("name", Reply::bulk(&words[1])),
+                ("command", Reply::Array(words.iter().map(|word| Reply::bulk(word)).collect())),
+                ("duration_ms", Reply::Integer(now.since(function.begun).as_millis() as i64)),
+            ])
+        };
+        let mut interpreters = self.by_concern(id).into_iter();
+        let running = interpreters.find_map(|it| it.function.lock().as_ref().map(describe));
+        let counts = Reply::fields([
+            ("libraries_count", Reply::Integer(libraries.iter().len() as i64)),
+            ("functions_count", Reply::Integer(libraries.functions() as i64)),
+        ]);
+        Reply::fields([
+            ("running_script", running.unwrap_or(Reply::Null)),
+            ("engines", Reply::fields([("LUA", counts)])),
+        ])
+    }
+
+    /// Tells the thread to end. It first answers all jobs that it has.
+    pub fn close(&self) {
+        self.mailbox.close();
+    }
+}
+
+impl Interpreter {
     /// Records the task that the interpreter begins, or `None` when it becomes idle.
     pub fn set_task(&self, clock: &Clock, task: Option<ScriptTask<'_>>) {
-        let (state, function) = match task {
-            None => (IDLE, None),
-            Some(ScriptTask::Script) => (RUNNING, None),
-            Some(ScriptTask::Load) => (RUNNING_FUNCTION, None),
-            Some(ScriptTask::Function(call)) => {
+        let state = match task {
+            None => IDLE,
+            Some(ScriptTask::Script) => RUNNING,
+            Some(ScriptTask::Load) => RUNNING_FUNCTION,
+            Some(ScriptTask::Function(call, user)) => {
                 let cut = |word: &[u8]| word[..word.len().min(SHOWN_MAX.1)].to_vec();
                 let words = call.words().take(SHOWN_MAX.0).map(cut).collect();
-                (RUNNING_FUNCTION, Some((clock.now(), words)))
+                *self.function.lock() = Some(RunningFunction { begun: clock.now(), user, words });
+                RUNNING_FUNCTION
             }
         };
+        // The script of an EVAL has left no function to forget.
+        if state == IDLE && self.state.load(Ordering::Relaxed) != RUNNING {
+            *self.function.lock() = None;
+        }
         self.state.store(state, Ordering::Relaxed);
-        *self.function.lock() = function;
     }
 
     /// Records that the running task is suspended. A kill that the task has not noticed stays in
     /// force.
-    pub fn suspend_task(&self, clock: &Clock) {
+    pub fn suspend_task(&self, thread: &ScriptThread, clock: &Clock) {
         let is_function = self.function.lock().take().is_some();
         if self.state.swap(IDLE, Ordering::Relaxed) == KILLED {
-            *self.suspended(is_function).killed_at.lock() = Some(clock.now());
+            *thread.suspended(is_function).killed_at.lock() = Some(clock.now());
         }
     }
 
     /// True if a client has killed the running script or function.
     pub fn is_killed(&self) -> bool {
         self.state.load(Ordering::Relaxed) == KILLED
-    }
-
-    /// Answers SCRIPT KILL or FUNCTION KILL. If none of that kind is running, kills the suspended
-    /// ones.
-    pub fn kill(&self, now: Now, is_function: bool) -> Reply {
-        let running = if is_function { RUNNING_FUNCTION } else { RUNNING };
-        match self.state.compare_exchange(running, KILLED, Ordering::Relaxed, Ordering::Relaxed) {
-            Ok(_) | Err(KILLED) => Reply::OK,
-            Err(_) if self.suspended(is_function).count.load(Ordering::Relaxed) > 0 => {
-                *self.suspended(is_function).killed_at.lock() = Some(now);
-                Reply::OK
-            }
-            Err(_) => Reply::NOT_BUSY,
-        }
-    }
-
-    /// Answers FUNCTION STATS.
-    pub fn function_stats(&self, now: Now, libraries: &Libraries) -> Reply {
-        let running = self.function.lock().as_ref().map_or(Reply::Null, |(begun, words)| {
-            Reply::fields([
-                ("name", Reply::bulk(&words[1])),
-                ("command", Reply::Array(words.iter().map(|word| Reply::bulk(word)).collect())),
-                ("duration_ms", Reply::Integer(now.since(*begun).as_millis() as i64)),
-            ])
-        });
-        let counts = Reply::fields([
-            ("libraries_count", Reply::Integer(libraries.iter().len() as i64)),
-            ("functions_count", Reply::Integer(libraries.functions() as i64)),
-        ]);
-        Reply::fields([("running_script", running), ("engines", Reply::fields([("LUA", counts)]))])
-    }
-
-    /// Tells the thread to end. It first answers all jobs that it has.
-    pub fn close(&self) {
-        self.mailbox.close();
     }
 }

@@ -31,8 +31,8 @@ pub(crate) fn spawn(
         run(watch.0);
     };
     // Only the interpreter of scripts recurses deeply. `ulimit -v` counts untouched stacks too.
-    let stack_bytes =
-        if matches!(name, "script" | "follow") { STACK_BYTES_MIN } else { STACK_BYTES };
+    let runs_lua = name.starts_with("script") || name == "follow";
+    let stack_bytes = if runs_lua { STACK_BYTES_MIN } else { STACK_BYTES };
     let spawned = Builder::new().name(name.into()).stack_size(stack_bytes).spawn(work);
     spawned.map_err(|e| Fatal::Io(format!("cannot start a thread: {e}")))
 }

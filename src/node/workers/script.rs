@@ -12,22 +12,30 @@
 //!   contended.
 //! - *speculations*: trial runs of scripts whose keys are in several Raft groups.
 //!
+//! A slow script that would hold up other users has a *long run* on one of the threads `script-N`,
+//! which start on demand. Its result comes back through the mailbox too.
+//!
 //! The two adapters below connect [`Scripts`] to the node.
 
 use std::cell::RefCell;
+use std::mem;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::task::Waker;
+use std::thread::JoinHandle;
 use std::time::Duration;
 
 use bytes::Bytes;
+use crossbeam_channel::{Receiver, Sender, unbounded};
 use nodesync_base::clock::Now;
 use nodesync_base::types::{Rejected, RequestId, UnixTime, Version};
 use nodesync_groups::GroupInput;
 use nodesync_lua::Isolated;
 use nodesync_protocol::{NodeRequest, Reply, setting};
-use nodesync_script_runs::{ScriptNode, ScriptShell, ScriptTask, Scripts};
+use nodesync_script_runs::{
+    LONG_RUNNERS, LongRun, LongRunner, ScriptNode, ScriptShell, ScriptTask, Scripts, UserId,
+};
 use nodesync_service::{Answer, Inbox, ReplyTo, Request, RequestHandle, SharedInbox, Ticket};
 use nodesync_store::{ReaderJob, Store};
 
@@ -35,8 +43,9 @@ use crate::clients::registry::ConnectedClient;
 use crate::process::interpreter::{self, ChildInterpreter};
 use crate::server_commands;
 use crate::state::pubsub;
-use crate::state::script_thread::{JobOwner, ScriptMail};
+use crate::state::script_thread::{Interpreter, JobOwner, ScriptMail};
 use crate::state::shared::Shared;
+use crate::state::threads::spawn;
 use crate::threading::waker::waker;
 
 /// The most bytes of a script's message in the node's log.
@@ -52,9 +61,9 @@ type IdleChild = RefCell<Option<(Rc<ChildInterpreter>, Now)>>;
 /// Runs scripts until the mailbox is closed.
 pub fn run(shared: &Arc<Shared>) {
     let (thread, mut shell) = (&shared.scripts, NodeShell(shared));
-    let child = Rc::new(IdleChild::default());
-    let node: Rc<dyn ScriptNode> =
-        Rc::new(ScriptHost { shared: Arc::clone(shared), idle_child: Rc::clone(&child) });
+    let host = ScriptHost::new(shared, &thread.interpreter);
+    let (child, node) = (&host.idle_child, Rc::clone(&host) as Rc<dyn ScriptNode>);
+    let mut long_threads = LongThreads::default();
     let mut scripts = Scripts::new(shared.config.request_timeout);
     let (mut taken, mut is_open) = (ScriptMail::default(), true);
     while is_open {
@@ -79,21 +88,79 @@ pub fn run(shared: &Arc<Shared>) {
         for (ticket, answer) in taken.answers.drain(..) {
             scripts.answered(shared.clock.now(), &shared.store, ticket, answer);
         }
+        while let Some(end) = taken.long_runs.pop() {
+            scripts.long_run_ended(end);
+        }
         thread.conflicts.store(scripts.conflicts(), Ordering::Relaxed);
         thread.delegated.store(scripts.delegated(), Ordering::Relaxed);
         // The clients of ended jobs must not wait for the next round of scripts, which may be long.
         hand_over(shared, &mut scripts);
         if is_open {
             scripts.work(&node, &mut shell);
+            for run in scripts.take_long_runs() {
+                // Without a thread the other users have to wait, but the script still runs.
+                if let Err(run) = long_threads.start(shared, run)
+                    && let Some(end) = LongRunner::default().run(&node, run)
+                {
+                    scripts.long_run_ended(end);
+                }
+            }
         } else {
+            mem::take(&mut long_threads).join();
+            let ends = thread.mailbox.with_mail(|mail| mem::take(&mut mail.long_runs));
+            ends.into_iter().for_each(|end| scripts.long_run_ended(end));
             scripts.refuse_all();
         }
         for is_function in [false, true] {
             let count = scripts.suspended(is_function) as u64;
             thread.suspended(is_function).count.store(count, Ordering::Relaxed);
         }
-        thread.lua_bytes.store(scripts.lua_bytes() as u64, Ordering::Relaxed);
+        thread.interpreter.lua_bytes.store(scripts.lua_bytes() as u64, Ordering::Relaxed);
         hand_over(shared, &mut scripts);
+    }
+}
+
+/// The threads for long runs that have started, by the numbers of their runners.
+#[derive(Default)]
+struct LongThreads([Option<(Sender<LongRun>, JoinHandle<()>)>; LONG_RUNNERS]);
+
+impl LongThreads {
+    /// Gives a task to the thread of its runner. Returns the task if there is no such thread.
+    fn start(&mut self, shared: &Arc<Shared>, run: LongRun) -> Result<(), LongRun> {
+        let runner = run.runner;
+        if self.0[runner].is_none() {
+            let (sender, tasks) = unbounded();
+            let work = move |shared: &Arc<Shared>| run_long(shared, runner, &tasks);
+            match spawn(shared, &format!("script-{runner}"), work) {
+                Ok(thread) => self.0[runner] = Some((sender, thread)),
+                Err(error) => shared.log_limiter.warn(&format!("A slow script {error}")),
+            }
+        }
+        let Some((sender, _)) = &self.0[runner] else { return Err(run) };
+        sender.send(run).map_err(|unsent| unsent.0)
+    }
+
+    /// Waits for the end of all tasks. The stop of the node kills their scripts.
+    fn join(self) {
+        for (sender, thread) in self.0.into_iter().flatten() {
+            drop(sender);
+            // A panic has stopped the node already.
+            _ = thread.join();
+        }
+    }
+}
+
+/// Does the tasks of one runner, until the thread `script` ends.
+fn run_long(shared: &Arc<Shared>, runner: usize, tasks: &Receiver<LongRun>) {
+    let interpreter = &shared.scripts.long_interpreters[runner];
+    let host = ScriptHost::new(shared, interpreter);
+    let (node, mut runner) = (Rc::clone(&host) as Rc<dyn ScriptNode>, LongRunner::default());
+    for run in tasks {
+        *interpreter.long_run.lock() = (run.user, shared.clock.now());
+        let end = runner.run(&node, run);
+        host.idle_child.take();
+        interpreter.lua_bytes.store(runner.lua_bytes() as u64, Ordering::Relaxed);
+        shared.scripts.mailbox.post(|mail| mail.long_runs.extend(end));
     }
 }
 
@@ -142,7 +209,15 @@ impl ScriptShell for NodeShell<'_> {
 /// The scripts' access to the node's store, clocks and settings.
 struct ScriptHost {
     shared: Arc<Shared>,
-    idle_child: Rc<IdleChild>,
+    interpreter: Arc<Interpreter>,
+    idle_child: IdleChild,
+}
+
+impl ScriptHost {
+    fn new(shared: &Arc<Shared>, interpreter: &Arc<Interpreter>) -> Rc<ScriptHost> {
+        let (shared, interpreter) = (Arc::clone(shared), Arc::clone(interpreter));
+        Rc::new(ScriptHost { shared, interpreter, idle_child: IdleChild::default() })
+    }
 }
 
 impl ScriptNode for ScriptHost {
@@ -204,11 +279,11 @@ impl ScriptNode for ScriptHost {
     }
 
     fn set_task(&self, task: Option<ScriptTask<'_>>) {
-        self.shared.scripts.set_task(&self.shared.clock, task);
+        self.interpreter.set_task(&self.shared.clock, task);
     }
 
     fn suspend_task(&self) {
-        self.shared.scripts.suspend_task(&self.shared.clock);
+        self.interpreter.suspend_task(&self.shared.scripts, &self.shared.clock);
     }
 
     fn suspended_killed_at(&self, is_function: bool) -> Option<Now> {
@@ -220,7 +295,11 @@ impl ScriptNode for ScriptHost {
     }
 
     fn is_killed(&self) -> bool {
-        self.shared.scripts.is_killed() || self.shared.stop.is_set()
+        self.interpreter.is_killed() || self.shared.stop.is_set()
+    }
+
+    fn has_rival(&self, user: UserId) -> bool {
+        self.shared.scripts.has_rival(user)
     }
 
     fn answer(&self, request: &NodeRequest) -> Option<Reply> {

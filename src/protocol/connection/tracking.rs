@@ -117,6 +117,12 @@ impl RunKeys {
     pub fn are_none(&self) -> bool {
         self.read.is_empty() && self.written.is_empty()
     }
+
+    /// Adds a key that a script declares, and may write. Returns its memory.
+    pub fn add_declared(&mut self, key: &[u8]) -> usize {
+        self.written.push(key.into());
+        key.len() + KEY_BYTES
+    }
 }
 
 impl TrackingState {

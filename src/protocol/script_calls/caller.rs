@@ -23,6 +23,7 @@ use crate::connection::state::{AclUser, ConnState};
 use crate::framing::Protocol;
 use crate::server::audit::{AuditEvent, AuditLog, AuditedClient};
 use crate::server::info::{Limits, ServerInfo};
+use crate::server::setting;
 
 const NOT_ALLOWED: &str = "ERR This Redis command is not allowed from script";
 
@@ -120,6 +121,22 @@ impl Caller {
     /// the client.
     pub(crate) fn identity(&self) -> (String, (u64, u64)) {
         (self.user.name().to_owned(), (self.id, self.draws))
+    }
+
+    /// The name of the client's user.
+    #[inline]
+    pub fn user_name(&self) -> &str {
+        self.user.name()
+    }
+
+    /// The client's id at its node.
+    pub fn client_id(&self) -> u64 {
+        self.id
+    }
+
+    /// `maxmemory-scripts`; 0 for no limit.
+    pub fn script_bytes_max(&self) -> usize {
+        self.server_info.config.read(setting::MAXMEMORY_SCRIPTS) as usize
     }
 
     /// The address that another node needs for the audit log.

@@ -28,6 +28,9 @@ use crate::server::info::ServerInfo;
 /// The approximate length of the fields that follow the words of a job's only call.
 const JOB_TAIL_BYTES: usize = 64;
 
+/// The first byte of a result that begins with [`KeyVersions`]. No [`ForwardedEnd`] has this tag.
+const WITH_VERSIONS: u8 = 70;
+
 /// The result of a forwarded job, as the node that has run the job reports it.
 #[derive(Debug)]
 pub enum ForwardedEnd {
@@ -39,6 +42,18 @@ pub enum ForwardedEnd {
     Discarded,
     /// Nothing is done, because the receiving group does not serve this slot.
     Elsewhere(u16),
+}
+
+/// The versions of a key's value around the entry of a forwarded job. With them, the client's node
+/// tells the changes of other clients from the job's own (NOLOOP).
+#[derive(Debug)]
+pub struct KeyVersions {
+    /// The key's stored name.
+    pub key: Key,
+    /// The default if the key had no value.
+    pub before: Version,
+    /// The version that the entry has left.
+    pub after: Version,
 }
 
 /// One unit of a job on its way to the leader of its own group.
@@ -79,8 +94,10 @@ enum ForwardedStep {
     Guard(Guard),
     // After the last step: the client's address, if its node has an audit log.
     Address(String),
-    // After all others: `Job::returns_messages`.
+    // After those: `Job::returns_messages`.
     ReturnMessages,
+    // After all others: `Job::returns_versions`.
+    ReturnVersions,
 }
 
 /// The words of a call, in the byte form of a list. A job queue's call has some thirty words, so
@@ -91,6 +108,7 @@ byte_form!(enum ForwardedEnd {
     0 Done(replies), 1 Discarded, 2 Elsewhere(slot), 3 WithMessages(replies, messages),
 });
 byte_form!(struct DelegatedJob { job, rights });
+byte_form!(struct KeyVersions { key, before, after });
 byte_form!(enum ReadConsistency { 0 Strong, 1 Update, 2 Local });
 byte_form!(struct ForwardedJob { steps, is_transaction, watched, consistency, caller });
 byte_form!(enum ForwardedStep {
@@ -108,6 +126,7 @@ byte_form!(enum ForwardedStep {
     71 Address(address),
     72 ReturnMessages,
     73 Protect(prefixes),
+    74 ReturnVersions,
 });
 
 impl Job {
@@ -251,6 +270,9 @@ impl Job {
         if self.returns_messages {
             steps.push(ForwardedStep::ReturnMessages);
         }
+        if self.returns_versions {
+            steps.push(ForwardedStep::ReturnVersions);
+        }
         let job = ForwardedJob {
             steps,
             is_transaction: self.is_transaction,
@@ -272,6 +294,7 @@ impl Job {
         let ForwardedJob { mut steps, is_transaction, watched, consistency, caller } =
             ForwardedJob::from_bytes(bytes).ok()?;
         let mut caller = Caller::of_identity(caller, server_info, state)?;
+        let no_loop = steps.pop_if(|step| matches!(step, ForwardedStep::ReturnVersions)).is_some();
         let returns_messages =
             steps.pop_if(|step| matches!(step, ForwardedStep::ReturnMessages)).is_some();
         if let Some(ForwardedStep::Address(address)) = steps.last_mut() {
@@ -286,7 +309,8 @@ impl Job {
         let step = |step| match step {
             ForwardedStep::PublishBarrier
             | ForwardedStep::Address(_)
-            | ForwardedStep::ReturnMessages => None,
+            | ForwardedStep::ReturnMessages
+            | ForwardedStep::ReturnVersions => None,
             ForwardedStep::Run { words, keys, database, is_by_sha, is_read_only } => {
                 let (request, spans) = words.join().filter(|(_, spans)| spans.len() > 2)?;
                 let args = Args::new(&request, &spans);
@@ -321,6 +345,8 @@ impl Job {
             watched,
             consistency,
             tracks_keys: false,
+            no_loop,
+            returns_versions: false,
             has_searched: true,
             request_bytes: 0,
             suspended: None,
@@ -371,6 +397,27 @@ impl Job {
         let mut end = JobEnd::of_replies(replies, read.collect());
         self.unbundle(&mut end);
         end
+    }
+}
+
+impl KeyVersions {
+    /// Puts versions before an encoded [`ForwardedEnd`].
+    pub fn prepend(versions: Vec<KeyVersions>, end: &[u8]) -> Bytes {
+        let mut bytes = vec![WITH_VERSIONS];
+        versions.put(&mut bytes);
+        bytes.extend_from_slice(end);
+        bytes.into()
+    }
+
+    /// Splits the result of a forwarded job into its versions, if it has any, and its encoded
+    /// [`ForwardedEnd`].
+    pub fn split(bytes: &[u8]) -> (Vec<KeyVersions>, &[u8]) {
+        let Some(rest) = bytes.strip_prefix(&[WITH_VERSIONS]) else { return (Vec::new(), bytes) };
+        let mut reader = Reader::new(rest);
+        match Vec::take(&mut reader) {
+            Ok(versions) => (versions, reader.rest()),
+            Err(_) => (Vec::new(), bytes),
+        }
     }
 }
 

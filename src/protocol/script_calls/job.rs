@@ -35,6 +35,10 @@ pub struct Job {
     pub consistency: ReadConsistency,
     /// True if the client caches the keys that its scripts read.
     pub tracks_keys: bool,
+    /// True if the client wants no invalidations for the job's writes (NOLOOP).
+    pub no_loop: bool,
+    /// True if the job asks another group for the [`KeyVersions`](crate::KeyVersions) of its keys.
+    pub returns_versions: bool,
     /// True once the other groups were asked for the scripts that this group lacks.
     pub has_searched: bool,
     /// Set once a script of the job has waited for another group.
@@ -92,6 +96,8 @@ impl Job {
             watched: Vec::new(),
             consistency,
             tracks_keys: false,
+            no_loop: false,
+            returns_versions: false,
             has_searched: false,
             suspended: None,
             request_bytes: 0,

@@ -29,6 +29,7 @@ use nodesync_store::{ReadWriteSet, StagedWrites, Store};
 use super::{DelegatedCalls, EncodedUnit, LeaderReport, PrecedingRound, UnitResult};
 use crate::Scripts;
 use crate::claim::Claim;
+use crate::fair_queue::UserId;
 use crate::host::{Blocker, Interrupted, MEMORY_LIMIT_MIN, ScriptNode};
 use crate::lane::Lane;
 use crate::requests::{RequestPurpose, ScriptShell, TentativeResult};
@@ -197,11 +198,17 @@ impl<L> Scripts<L> {
                 DelegatedUnit::Job(job.open(server_info, Level(level), clock).map(Box::new))
             }
         };
+        let units: Vec<DelegatedUnit> = units.into_iter().map(unit).collect();
+        for unit in &units {
+            if let DelegatedUnit::Job(Some(job)) = unit {
+                self.long_runs.note_user(arrived, UserId::of(job.caller.user_name()));
+            }
+        }
         self.delegated_rounds.push_back(DelegatedRound {
             id: proposal.id,
             arrived,
             follows,
-            units: units.into_iter().map(unit).collect(),
+            units,
             runs: 0,
             blocked_by: None,
             has_waited: false,

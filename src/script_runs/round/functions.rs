@@ -5,6 +5,8 @@
 //! are unchanged when its entry is applied. Names and limits that are checked here therefore also
 //! hold in the log.
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 use nodesync_base::types::glob::Glob;
 use nodesync_base::types::libraries::{
@@ -16,7 +18,7 @@ use nodesync_lua::{Call, Declared, Engine, Resp};
 use nodesync_protocol::{Caller, LibraryStep, Permits, Reply, ScriptCall, script_reply};
 
 use super::invocation::Callee;
-use super::{Round, WRITE_FLAG};
+use super::{Round, TOO_MANY_SCRIPTS, WRITE_FLAG};
 use crate::host::{Interrupted, ScriptTask};
 
 /// The longest name of a library or a function.
@@ -32,7 +34,8 @@ enum LibraryError {
 /// Changes of the libraries that are not in the transaction yet, and the libraries after them.
 struct LibraryDraft {
     changes: Vec<LibraryChange>,
-    result: Libraries,
+    /// The first change copies them.
+    result: Arc<Libraries>,
 }
 
 impl Round {
@@ -97,9 +100,12 @@ impl Round {
                 (Reply::Unserved(Rejected::ReadOnly.into()), 0)
             }
             step => {
-                let mut draft =
-                    LibraryDraft { changes: Vec::new(), result: Libraries::clone(&libraries) };
+                let mut draft = LibraryDraft { changes: Vec::new(), result: Arc::clone(&libraries) };
                 match self.draft(engine, step, caller, &mut draft) {
+                    Ok(_) if !self.admits_libraries(caller, &libraries, &draft.result) => {
+                        self.with(|it| it.check_fresh())?;
+                        (Reply::error(TOO_MANY_SCRIPTS), 0)
+                    }
                     Ok(reply) => {
                         self.with(|workspace| {
                             workspace.transaction.change_libraries(draft.changes, draft.result)
@@ -112,6 +118,12 @@ impl Round {
             }
         };
         self.with(|workspace| workspace.count_result(bytes)).map(|()| reply)
+    }
+
+    /// True if `maxmemory-scripts` lets the libraries change from `before` to `after`.
+    fn admits_libraries(&self, caller: &Caller, before: &Libraries, after: &Libraries) -> bool {
+        let growth = after.memory().saturating_sub(before.memory());
+        growth == 0 || self.admits_script(caller, &after.digest().to_le_bytes(), growth)
     }
 
     /// Drafts the changes of a step, and returns its reply.
@@ -206,12 +218,16 @@ impl Round {
 
 impl LibraryDraft {
     fn add(&mut self, change: LibraryChange) {
-        self.result.change(&change);
+        Arc::make_mut(&mut self.result).change(&change);
         self.changes.push(change);
     }
 
     /// Adds a library, unless a name is too long or taken, or the libraries exceed their limits.
     fn put(&mut self, library: Library) -> Result<(), LibraryError> {
+        // Many programs load their library at each start, which must not copy all other libraries.
+        if self.result.get(&library.name) == Some(&library) {
+            return Ok(());
+        }
         let names = library.functions.iter().map(|function| &function.name);
         if names.chain([&library.name]).any(|name| name.len() > NAME_BYTES_MAX) {
             return Err(refused(format!("a name is longer than {NAME_BYTES_MAX} bytes")));

@@ -7,6 +7,7 @@ use nodesync_lua::{Call, Engine, Invocation, Resp};
 use nodesync_protocol::{Caller, Permits, Reply, ScriptCall};
 
 use super::Round;
+use crate::fair_queue::UserId;
 use crate::host::{Interrupted, ScriptTask};
 
 const CRASHED: &str = "ERR the script has crashed its interpreter: nothing of it was done";
@@ -18,6 +19,16 @@ pub(super) struct Callee<'a> {
     pub sha: &'a [u8; 40],
     pub text: &'a [u8],
     pub function: Option<&'a str>,
+}
+
+/// The task that runs a call.
+#[inline]
+pub(super) fn task_of<'a>(call: &'a ScriptCall, caller: &Caller) -> ScriptTask<'a> {
+    if call.is_function {
+        ScriptTask::Function(call, UserId::of(caller.user_name()))
+    } else {
+        ScriptTask::Script
+    }
 }
 
 impl Round {
@@ -37,7 +48,7 @@ impl Round {
             None
         };
         let Callee { sha, text, function } = callee;
-        let task = if function.is_some() { ScriptTask::Function(call) } else { ScriptTask::Script };
+        let task = task_of(call, caller);
         let (keys, args): (Vec<_>, Vec<_>) = (call.keys().collect(), call.args().collect());
         let memory_bytes_max = self.with(|it| it.memory_limit);
         let result = self.hosted(task, caller, call.database, permits, |seed, host| {

@@ -15,8 +15,9 @@ use nodesync_base::clock::Now;
 use nodesync_lua::Engine;
 use nodesync_protocol::{Caller, Job, JobEnd, JobStep, ReadConsistency, Reply, ScriptCall};
 
+use super::invocation::task_of;
 use super::{Round, RunConditions};
-use crate::host::{Interrupted, ScriptNode, ScriptTask, SpeculationContext};
+use crate::host::{Interrupted, ScriptNode, SpeculationContext, Turn};
 use crate::speculation::{Branches, PartResult, Speculation, TransactionPart, run_commands};
 
 /// The state of a run that stays with the interpreter while one of its scripts is suspended.
@@ -26,6 +27,7 @@ pub(crate) struct SpeculativeRun {
     work: usize,
     ends: Vec<PartResult>,
     is_stale: bool,
+    is_preempted: bool,
     messages: Vec<(u8, Vec<u8>)>,
     suspended: Option<SuspendedJob>,
 }
@@ -44,8 +46,8 @@ impl SpeculativeRun {
     /// Creates a run that begins at the transaction's first part.
     pub fn new(node: &Rc<dyn ScriptNode>) -> SpeculativeRun {
         let round = Round::new(node, ReadConsistency::Strong, Vec::new());
-        let (work, ends, is_stale, messages, suspended) = Default::default();
-        SpeculativeRun { round, work, ends, is_stale, messages, suspended }
+        let (work, ends, is_stale, is_preempted, messages, suspended) = Default::default();
+        SpeculativeRun { round, work, ends, is_stale, is_preempted, messages, suspended }
     }
 
     /// True if the suspended script is a function.
@@ -58,8 +60,14 @@ impl SpeculativeRun {
         self.round.with(|it| it.bytes())
     }
 
-    /// Goes on until the run ends, or until a script is suspended in `engine`.
-    pub fn advance(&mut self, engine: &mut Engine, speculation: Speculation) -> Speculation {
+    /// Goes on until the run ends, its turn is over, or a script is suspended in `engine`.
+    pub fn advance(
+        &mut self,
+        engine: &mut Engine,
+        speculation: Speculation,
+        turn: Option<Turn>,
+    ) -> Speculation {
+        self.round.set_turn(turn);
         let Speculation { mut client_parts, mut branches, scripts_max, is_fresh, .. } = speculation;
         let begun = self.round.node.now();
         branches.resume();
@@ -76,7 +84,7 @@ impl SpeculativeRun {
                     self.round.with(|workspace| Some(run_commands(workspace.branches()?, commands)))
                 }
             };
-            if self.suspended.is_some() {
+            if self.suspended.is_some() || self.is_preempted {
                 break;
             }
             self.ends.extend(end);
@@ -98,11 +106,12 @@ impl SpeculativeRun {
             branches
                 .add_keyless(workspace.transaction.written(), workspace.transaction.allows_oom())
         });
-        let (ends, is_stale) = (mem::take(&mut self.ends), self.is_stale);
+        let ends = mem::take(&mut self.ends);
+        let (is_stale, is_preempted) = (self.is_stale, self.is_preempted);
         if ends.len() == client_parts.len() && !branches.has_guessed() {
             messages.iter().for_each(|(level, message)| self.round.node.log(*level, message));
         }
-        Speculation { client_parts, branches, scripts_max, is_fresh, is_stale, ends, took }
+        Speculation { client_parts, branches, scripts_max, is_fresh, is_stale, ends, took, is_preempted }
     }
 
     /// Begins or resumes a job. Returns its result, unless it is suspended or interrupted.
@@ -143,6 +152,7 @@ impl SpeculativeRun {
                 // A script may exceed a limit between the decision to wait and its suspension.
                 self.round.with(|workspace| workspace.branches().map(Branches::resume));
                 self.is_stale |= matches!(interrupted, Interrupted::Stale);
+                self.is_preempted = matches!(interrupted, Interrupted::Preempted);
                 // The attempt may hold locks, so it ends, and its coordinator waits for the memory.
                 // After a guess, the next run first shows whether the script needs that memory at
                 // all.
@@ -169,8 +179,7 @@ impl Round {
         call: &ScriptCall,
         caller: &Caller,
     ) -> Result<Reply, Interrupted> {
-        let task = if call.is_function { ScriptTask::Function(call) } else { ScriptTask::Script };
-        self.node.set_task(Some(task));
+        self.node.set_task(Some(task_of(call, caller)));
         let result = self.end_task(engine.resume())?;
         self.finish_script(result, caller)
     }

@@ -38,6 +38,7 @@ use nodesync_protocol::{Job, JobEnd, JobStep};
 pub use self::branches::is_blind_write;
 pub use self::branches::{BranchReport, Branches, LongValue, ValueSource};
 pub use self::stage::{BranchStage, StageError};
+use crate::fair_queue::UserId;
 
 /// From this run on, guesses are made with copies of the keys. That helps, for example, a loop that
 /// pops until its list is empty.
@@ -81,6 +82,8 @@ pub struct Speculation {
     pub ends: Vec<PartResult>,
     /// The time of the latest run in the interpreter.
     pub took: Duration,
+    /// True if the latest run has outlasted its user's turn, and must begin again as a long run.
+    pub(crate) is_preempted: bool,
 }
 
 impl Speculation {
@@ -90,8 +93,17 @@ impl Speculation {
         branches: Branches,
         scripts_max: usize,
     ) -> Speculation {
-        let (is_fresh, is_stale, ends, took) = Default::default();
-        Speculation { client_parts, branches, scripts_max, is_fresh, is_stale, ends, took }
+        let (is_fresh, is_stale, ends, took, is_preempted) = Default::default();
+        Speculation { client_parts, branches, scripts_max, is_fresh, is_stale, ends, took, is_preempted }
+    }
+
+    /// The user whose time pays for the runs: that of the first job.
+    pub fn user(&self) -> UserId {
+        let user = |part: &TransactionPart| match part {
+            TransactionPart::Job(job) => Some(UserId::of(job.caller.user_name())),
+            TransactionPart::Commands(_) => None,
+        };
+        self.client_parts.iter().find_map(user).unwrap_or_default()
     }
 
     /// True if the latest run counts. A script that has exceeded a limit has no result: its calls

@@ -20,7 +20,7 @@ use nodesync_service::{Answer, Connection, Request, RequestHandle, Ticket};
 use nodesync_store::testing::requests::{encoded, raise_level};
 use nodesync_store::{Applied, ReaderJob, Store, Writer};
 
-use crate::{ScriptNode, ScriptShell, ScriptTask, Scripts};
+use crate::{ScriptNode, ScriptShell, ScriptTask, Scripts, UserId};
 
 /// The node's clock is behind the leader's.
 const NODE_CLOCK: UnixTime = UnixTime(1_000_000);
@@ -35,6 +35,8 @@ pub struct Node {
     pub is_follower: Cell<bool>,
     pub is_standby: Cell<bool>,
     pub isolated: Rc<CountingInterpreter>,
+    /// True if a job of another user waits in the mailbox.
+    pub has_rival: Cell<bool>,
     reads: RefCell<Vec<ReaderJob>>,
 }
 
@@ -97,6 +99,10 @@ impl ScriptNode for Node {
         }
     }
 
+    fn has_rival(&self, _: UserId) -> bool {
+        self.has_rival.get()
+    }
+
     fn load(&self, job: ReaderJob) {
         self.reads.borrow_mut().push(job);
     }
@@ -143,6 +149,8 @@ pub struct Bench {
     pub scripts: Scripts<Box<Connection>>,
     pub node: Rc<Node>,
     pub log: Log,
+    /// The user of the next jobs.
+    pub user: &'static str,
     writer: Writer,
     level: Level,
 }
@@ -162,10 +170,11 @@ impl Bench {
             is_follower,
             is_standby,
             isolated,
+            has_rival: Cell::new(false),
             reads,
         });
         let scripts = Scripts::new(Duration::from_secs(60));
-        Bench { scripts, node, log: Log::default(), writer, level }
+        Bench { scripts, node, log: Log::default(), user: "default", writer, level }
     }
 
     /// Submits requests that semicolons separate, after `change` has seen their job. A request
@@ -192,7 +201,7 @@ impl Bench {
             connection.job_without_node().unwrap_or_else(|| panic!("{requests}: {stop:?}"));
         change(&mut job);
         let handle = job.handle.clone();
-        self.scripts.submit(self.node.now(), connection, job);
+        self.scripts.submit_as(self.node.now(), UserId::of(self.user), connection, job);
         handle
     }
 

@@ -3,6 +3,7 @@
 mod bench;
 mod delegation;
 mod loading;
+mod turns;
 
 use std::time::Duration;
 

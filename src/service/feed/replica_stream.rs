@@ -311,7 +311,7 @@ pub fn library_loss(name: &[u8], code: &[u8], is_valkey: bool) -> Option<Reason>
 }
 
 fn lacking(change: &Change, reason: Reason) -> String {
-    LeftOut::of_key(&change.key, reason).to_string()
+    LeftOut::of_key(&change.key, reason).quoted()
 }
 
 fn word(reply: &Reply) -> &[u8] {

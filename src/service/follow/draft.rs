@@ -16,6 +16,9 @@ use nodesync_protocol::{LibraryStep, ReplicationTranslator, TranslatedCommand};
 
 use super::libraries;
 
+/// An error shows this many bytes of a name. Each takes up to four characters.
+const NAME_BYTES_MAX: usize = 100;
+
 /// A command that may take long counts as this many towards the commands of a batch.
 const LONG_COMMAND_WEIGHT: usize = 64;
 
@@ -85,7 +88,11 @@ impl DraftBatch {
             // A module may save data of its own although no key uses it.
             Item::Aux { .. } | Item::LeftOut(LeftOut { key: None, .. }) => Ok(()),
             Item::Catalog(_) => Err("the copy is the file of a node's SAVE".into()),
-            Item::LeftOut(left_out) => Err(format!("cannot copy {left_out}")),
+            Item::LeftOut(mut left_out) => {
+                // The reason is cut to a fixed length, which must leave the end of the name.
+                left_out.key.iter_mut().for_each(|(_, name)| name.truncate(NAME_BYTES_MAX));
+                Err(format!("cannot copy {}", left_out.quoted()))
+            }
         }
     }
 

@@ -6,7 +6,8 @@
 //! history of a key judges its scripts too: none is done in part or twice, and each reply is true.
 //!
 //! In some seeds a script takes time. Its round is computed at once, and the thread then keeps the
-//! requests and replies of the round until that time is over.
+//! requests and replies of the round until that time is over. A long run is computed at once too,
+//! while the thread goes on with other rounds. In these seeds each connection counts as a user.
 
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
@@ -41,7 +42,11 @@ const SLOW_MICROS: u64 = 60_000;
 /// `script-time-limit`.
 const TIME_LIMIT: Duration = Duration::from_millis(200);
 
+/// The time of INFO in a script. With it, an endless loop reaches the time limit.
+const INFO_TIME: Duration = Duration::from_millis(5);
+
 /// The node during one round, in which only scripts take time.
+#[derive(Clone)]
 struct Moment {
     store: Arc<Store>,
     now: Cell<Now>,
@@ -128,6 +133,9 @@ impl ScriptNode for Moment {
         if matches!(request, NodeRequest::Time) {
             self.interpreter.has_crashed.set(true);
         }
+        if matches!(request, NodeRequest::Info { .. }) {
+            self.now.set(self.now.get() + INFO_TIME);
+        }
         // Only the number of subscribers: the message itself travels in the log.
         matches!(request, NodeRequest::Publish(_)).then_some(Reply::Integer(0))
     }
@@ -190,7 +198,7 @@ fn take_turn(
     script_time: Duration,
     suspends_early: bool,
 ) -> bool {
-    let Process { shell, writer, scripts, script_inbox, woken, .. } = process;
+    let Process { shell, writer, scripts, script_inbox, woken, long_threads, .. } = process;
     if slow.until > now {
         return false;
     }
@@ -205,6 +213,9 @@ fn take_turn(
     for (ticket, answer) in std::mem::take(&mut *script_inbox.0.lock()) {
         slow.handles.remove(&ticket);
         scripts.answered(now, &store, ticket, answer);
+    }
+    for (_, end) in long_threads.ends.extract_if(.., |(at, _)| *at <= now) {
+        scripts.long_run_ended(end);
     }
     let script_time = Cell::new(script_time);
     let is_leader = shell.replica().is_leader();
@@ -226,6 +237,13 @@ fn take_turn(
     scripts.work(&node, &mut Turn { shell, inbox, now, moment: &moment, slow });
     // A suspended script keeps this moment. It has had its time, and takes none when it resumes.
     moment.script_time.set(Duration::ZERO);
+    for run in scripts.take_long_runs() {
+        let script_time = Cell::new(Duration::from_micros(SLOW_MICROS));
+        let own = Rc::new(Moment { script_time, ..Moment::clone(&moment) });
+        let end = long_threads.runners[run.runner].run(&(Rc::clone(&own) as _), run);
+        own.script_time.set(Duration::ZERO);
+        long_threads.ends.extend(end.map(|end| (own.now(), end)));
+    }
     if moment.now() > now {
         slow.until = moment.now();
     }
@@ -312,8 +330,9 @@ impl Threads<'_> {
         let has_work = scripts.has_round()
             || !process.script_inbox.0.lock().is_empty()
             || !process.delegated_rounds.0.lock().is_empty();
-        let overdue =
-            scripts.deadline().map(|at| self.machine.clock.true_time(at).max(self.scheduler.now()));
+        let long_ends = process.long_threads.ends.iter().map(|(at, _)| *at);
+        let due = long_ends.chain(scripts.deadline()).min();
+        let overdue = due.map(|at| self.machine.clock.true_time(at).max(self.scheduler.now()));
         let mut at = has_work.then_some(self.scheduler.now()).or(overdue);
         if process.slow_round.until > Now(0) {
             at = Some(

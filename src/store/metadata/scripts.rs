@@ -13,6 +13,7 @@ use nodesync_base::types::{Record, Value, Version};
 use parking_lot::{RwLock, RwLockReadGuard, RwLockWriteGuard};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
+use super::script_bound::ScriptAuthors;
 use crate::records::map::Map;
 
 /// The most texts of `EVAL`, …
@@ -27,17 +28,26 @@ const RECENT: Version = Version(0);
 
 /// The scripts as of the last applied entry. A snapshot shares them until the next change.
 #[derive(Default)]
-pub struct SharedScripts(RwLock<Arc<Scripts>>);
+pub struct SharedScripts {
+    current: RwLock<Arc<Scripts>>,
+    pub(crate) authors: ScriptAuthors,
+}
 
 impl SharedScripts {
     #[inline]
     pub(crate) fn read(&self) -> RwLockReadGuard<'_, Arc<Scripts>> {
-        self.0.read()
+        self.current.read()
     }
 
     #[inline]
     pub(crate) fn write(&self) -> RwLockWriteGuard<'_, Arc<Scripts>> {
-        self.0.write()
+        self.current.write()
+    }
+
+    /// Forgets all texts.
+    pub(crate) fn flush(&self) {
+        *self.write() = Arc::default();
+        self.authors.clear();
     }
 
     /// The number of known scripts.

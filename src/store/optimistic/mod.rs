@@ -41,7 +41,7 @@ pub use loading::{ColdMiss, PrefetchedValues};
 pub use shown_expiries::ShownExpiries;
 pub use staged::StagedWrites;
 
-use std::collections::{BTreeSet, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::sync::Arc;
 
 use nodesync_base::types::libraries::{Libraries, LibraryChange, LibraryEffects};
@@ -64,6 +64,7 @@ use crate::apply::effects::STAGE_KEYS;
 use crate::apply::purpose::Purpose;
 use crate::apply::throttle::ProcessMemory;
 use crate::groups::{Verdict, verdict_on_whole};
+use crate::metadata::script_bound::NewText;
 use crate::read::prefetch::GROUP;
 use crate::records::entropy::key_hash;
 use crate::records::slot::slot_of;
@@ -139,7 +140,9 @@ pub struct OptimisticTransaction {
     /// The number of its writes, with one for each key of a command.
     writes: u32,
     /// The scripts that it has loaded, by SHA-1.
-    loaded: Vec<(Key, Value)>,
+    loaded: BTreeMap<Key, Value>,
+    /// The length of those that the store lacks, with their names.
+    added_script_bytes: usize,
     /// True if it has forgotten the scripts of the store.
     has_flushed: bool,
     has_listed_overdue: bool,
@@ -199,7 +202,8 @@ impl OptimisticTransaction {
             first_version: Version::default(),
             has_listed: false,
             writes: 0,
-            loaded: Vec::new(),
+            loaded: BTreeMap::new(),
+            added_script_bytes: 0,
             has_flushed: false,
             has_listed_overdue: false,
             libraries: None,
@@ -543,9 +547,15 @@ impl OptimisticTransaction {
     /// Logs a command that concerns no key.
     pub fn add(&mut self, scripted: Scripted<'_>) {
         match scripted {
-            Scripted::Load { sha, text, .. } => self.loaded.push((sha.into(), text.into())),
+            Scripted::Load { sha, text, .. } => {
+                if self.script(sha).is_none() {
+                    self.added_script_bytes += sha.len() + text.len();
+                }
+                self.loaded.insert(sha.into(), text.into());
+            }
             Scripted::Flush => {
-                self.loaded = Vec::new();
+                self.loaded.clear();
+                self.added_script_bytes = 0;
                 self.has_flushed = true;
             }
             _ => {}
@@ -570,11 +580,24 @@ impl OptimisticTransaction {
 
     /// The text of the script with this SHA-1.
     pub fn script(&self, sha: &[u8]) -> Option<Value> {
-        match self.loaded.iter().find(|(name, _)| name[..] == *sha) {
-            Some((_, text)) => Some(text.clone()),
+        match self.loaded.get(sha) {
+            Some(text) => Some(text.clone()),
             None if self.has_flushed => None,
             None => self.store.scripts.get(sha),
         }
+    }
+
+    /// True if a text fits into `maxmemory-scripts` after its changes so far.
+    pub fn admits_script(&self, text: NewText<'_>) -> bool {
+        if text.bytes_max == 0 {
+            return true;
+        }
+        let stored = if self.has_flushed { 0 } else { self.store.scripts.read().bytes() };
+        let libraries = match &self.libraries {
+            Some((own, _)) => own.memory(),
+            None => self.store.libraries().memory(),
+        };
+        self.store.scripts.authors.admit(text, stored + self.added_script_bytes + libraries)
     }
 
     /// The libraries of functions. From now on the transaction depends on them.
@@ -591,11 +614,11 @@ impl OptimisticTransaction {
     }
 
     /// Logs changes of the libraries, which have this result.
-    pub fn change_libraries(&mut self, changes: Vec<LibraryChange>, result: Libraries) {
+    pub fn change_libraries(&mut self, changes: Vec<LibraryChange>, result: Arc<Libraries>) {
         let (libraries, effects) = self.use_libraries();
         // Many programs load their library at each start. That needs no entry.
         if result.digest() != libraries.digest() {
-            *libraries = Arc::new(result);
+            *libraries = result;
             effects.changes.extend(changes);
         }
     }

@@ -37,6 +37,15 @@ impl Cache {
         self.hear_any(&[expected]);
     }
 
+    /// Checks that no message waits: the next one is about a local key that `writer` changes now.
+    #[track_caller]
+    pub fn hear_nothing(&mut self, writer: &mut Resp, marker: &str) {
+        self.reader.get(marker);
+        writer.set(marker, "changed");
+        let expected = Reply::Array(vec![Reply::Bulk(marker.into())]);
+        assert_eq!(self.listener.receive().unwrap().items().last(), Some(&expected));
+    }
+
     fn hear_any(&mut self, expected: &[Reply]) {
         loop {
             match self.listener.receive() {

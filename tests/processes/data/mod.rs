@@ -9,6 +9,7 @@ mod functions;
 mod json;
 pub mod queues;
 mod scripts;
+mod shared_scripts;
 mod sketches;
 mod streams;
 mod time_series;

@@ -14,6 +14,8 @@ fn listeners_hear_publications_of_both_groups_and_moves_of_their_keys() {
         publications_reach_the_other_group_once_and_in_order(&side);
         a_foreign_key_is_not_left_in_a_cache(&side);
         noloop_withholds_no_change_after_a_pipeline_that_ends_with_a_read(&side);
+        noloop_hides_only_the_writes_of_the_own_script(&side, &side.own("lock"));
+        noloop_hides_only_the_writes_of_the_own_script(&side, &side.foreign("lock"));
     }
     a_tracked_key_that_moves_is_invalidated(&groups);
     feeds_mark_a_move_and_show_no_change_of_a_key(&groups);
@@ -47,6 +49,30 @@ fn noloop_withholds_no_change_after_a_pipeline_that_ends_with_a_read(side: &Side
     cache.reader.get(&near);
     side.node.resp().set(&near, "7");
     cache.hear(Some(&near));
+}
+
+fn noloop_hides_only_the_writes_of_the_own_script(side: &Side<'_>, key: &str) {
+    const EXTEND: &str = "redis.call('pexpire', KEYS[1], 600000) return redis.call('get', KEYS[1])";
+    let extend = |cache: &mut Cache| cache.reader.call(&["EVAL", EXTEND, "1", key]).unwrap();
+    let (writer, marker) = (&mut side.node.resp(), side.own("marker"));
+    let [mut cache, mut rival] = [(); 2].map(|()| Cache::new(side.node, &["NOLOOP"]));
+    writer.set(key, "mine");
+    assert_eq!(extend(&mut cache), *"mine");
+    cache.hear_nothing(writer, &marker);
+
+    // The same value is a change too.
+    writer.set(key, "mine");
+    cache.hear(Some(key));
+    // The client's next script overwrites the change.
+    extend(&mut cache);
+    writer.set(key, "other");
+    assert_eq!(extend(&mut cache), *"other");
+    cache.hear(Some(key));
+
+    let mut cache = Cache::new(side.node, &["NOLOOP"]);
+    extend(&mut cache);
+    extend(&mut rival);
+    cache.hear(Some(key));
 }
 
 fn a_tracked_key_that_moves_is_invalidated(groups: &Groups) {

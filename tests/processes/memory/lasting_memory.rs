@@ -55,7 +55,7 @@ fn the_errors_of_scripts_take_no_lasting_memory() {
         assert!(reply.error().is_some_and(|text| text.len() > 50_000), "the client gets it all");
     }
     let statistics = ask(client, "INFO errorstats").text();
-    assert!(statistics.len() < 4_000 && statistics.contains("errorstat_E15WWW"));
+    assert!(statistics.len() < 4_000 && statistics.contains("errorstat_ERR:count=16"));
 }
 
 #[test]

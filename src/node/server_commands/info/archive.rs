@@ -5,6 +5,7 @@
 use std::time::Duration;
 
 use super::line;
+use super::privacy::without_key;
 use crate::state::archive::{Archive, ArchiveProgress};
 use crate::state::shared::Shared;
 
@@ -13,7 +14,8 @@ pub(super) fn fields(out: &mut String, shared: &Shared, archive: &Archive) {
     let progress = archive.progress.lock().clone();
     let (head, snapshot) = (progress.head, progress.snapshots.newest);
     line(out, "archive_status", if progress.any_error().is_some() { "err" } else { "ok" });
-    line(out, "archive_error", progress.any_error().unwrap_or("").replace(['\r', '\n'], " "));
+    let error = without_key(progress.any_error().unwrap_or(""));
+    line(out, "archive_error", error.replace(['\r', '\n'], " "));
     let refusal = progress.snapshots.refused_deletion.as_deref().unwrap_or("");
     line(out, "archive_delete_error", refusal.replace(['\r', '\n'], " "));
     line(out, "archive_move", progress.move_status.as_str());

@@ -8,6 +8,7 @@ use nodesync_base::types::Database;
 use nodesync_base::types::Encryption;
 use nodesync_raft::replica::Status;
 
+use super::privacy::without_key;
 use super::{line, yes_or_no};
 use crate::state::shared::Shared;
 
@@ -26,7 +27,7 @@ pub fn saves(shared: &Shared, status: &Status, out: &mut String) {
     line(out, "rdb_last_save_time", saved_at);
     line(out, "rdb_last_bgsave_status", if has_failed { "err" } else { "ok" });
     if let Some(error) = &saves.error {
-        line(out, "dump_error", plain(error));
+        line(out, "dump_error", plain(&without_key(error)));
     }
 }
 

@@ -7,7 +7,6 @@ use nodesync_protocol::{Job, JobEnd, JobHandle, RunKeys};
 
 use super::writing::count_out_of_memory;
 use crate::completion::ClientAnswer;
-use crate::connection::caching::track_reads;
 use crate::connection::runs::phase::SentAs;
 use crate::connection::{Connection, Next};
 use crate::forwarding::forwarded::ForwardedRequest;
@@ -15,6 +14,7 @@ use crate::forwarding::plan::MessageRule;
 use crate::forwarding::plan::jobs::JobPlanner;
 use crate::node_view::NodeView;
 use crate::shell::Request;
+use crate::tracking::ChangeSource;
 
 /// The wait for a job, which is at the node's script thread or in another group.
 #[derive(Default)]
@@ -36,6 +36,9 @@ impl JobWait {
             }
         };
         if self.is_forwarded {
+            if job.no_loop && job.tracks_keys {
+                track_named(view, &job, conn.run().keys.number);
+            }
             return Some(Next::Ask(Request::Forwarded(ForwardedRequest::Job(Box::new(job)))));
         }
         let handle = submit(view, job, &conn.run().keys);
@@ -71,10 +74,13 @@ impl JobWait {
             JobEnd::Unserved(why) if !self.is_forwarded && conn.must_rediscover(view, why) => {
                 return conn.disconnect();
             }
-            JobEnd::Done { ref read, ref outcomes, .. } => {
+            JobEnd::Done { ref read, ref outcomes, entry, .. } => {
                 count_out_of_memory(view, outcomes);
                 if self.is_forwarded {
                     conn.note_forwarded();
+                } else if conn.has_tracked_writes() {
+                    // A job with such writes shares its entries with no other client.
+                    conn.own_changes.get_or_insert_default().extend(entry.map(ChangeSource::Entry));
                 }
                 if !read.is_empty() {
                     track(view, read);
@@ -82,7 +88,6 @@ impl JobWait {
             }
             _ => {}
         }
-        // An earlier attempt of the run may have been a write.
         conn.end_tracked_writes(view);
         conn.forbid_caching_linked();
         conn.finish_job(end, view.leader());
@@ -90,10 +95,11 @@ impl JobWait {
     }
 }
 
-/// Gives a job to the script thread. `keys` are the tracked keys of the job's plain commands.
+/// Gives a job to the script thread. `keys` are the tracked keys of the job's run.
 pub(crate) fn submit(view: &impl NodeView, job: Job, keys: &RunKeys) -> JobHandle {
-    // A job shares its entry with other clients, so NOLOOP cannot tell its changes from theirs.
-    track_reads(view, keys);
+    if !keys.are_none() {
+        view.track(keys);
+    }
     let handle = job.handle.clone();
     view.submit(job);
     handle
@@ -123,6 +129,17 @@ pub(crate) fn is_served(view: &impl NodeView, job: &mut Job) -> bool {
         job.for_each_forwarded_key(|key| is_served = is_served && store.groups.serves_key(key));
     }
     is_served
+}
+
+/// Registers the keys that a forwarded job with NOLOOP names. The router may find one of them
+/// changed before the connection has the job's end, and the client must not miss that.
+#[cold]
+fn track_named(view: &impl NodeView, job: &Job, number: u64) {
+    let (mut keys, mut name) = (Vec::new(), Vec::new());
+    for step in &job.steps {
+        step.for_each_named_key(&mut name, &mut |key| keys.push(Database::split(key).1.into()));
+    }
+    view.track(&RunKeys { written: keys.clone(), read: keys, number, ..RunKeys::default() });
 }
 
 /// Registers the keys that a job has read for CLIENT TRACKING. They were not known before the job

@@ -356,7 +356,7 @@ fn what_the_cluster_cannot_hold_stops_the_link_and_full_memory_holds_it_up() {
     let mut client = node.resp();
     source.resp().set("long", &long);
     follow(node, source.port.number);
-    wait_for(node, "source_error", "cannot copy 'long' in database 0: 2000 bytes");
+    wait_for(node, "source_error", "cannot copy '...' in database 0: 2000 bytes");
     assert_refused(&mut client, "GET other", "LOADING");
     assert_refused(&mut client, "REPLICAOF NO ONE", "has stopped");
 
@@ -377,8 +377,9 @@ fn what_the_cluster_cannot_hold_stops_the_link_and_full_memory_holds_it_up() {
     source.resp().set("long", &long);
     wait_for(node, "source_link_status", "stopped");
     let (code, page, _) = run(&format!("status --node {}", node.port));
-    assert!(code == Some(3) && page.contains("stopped: cannot do 'SET long'"), "{page}");
-    eventually("the log says so", SOON, || node.log().contains("stopped: cannot do").then_some(()));
+    assert!(code == Some(3) && page.contains("stopped: cannot do '...'"), "{page}");
+    let is_logged = || node.log().contains("stopped: cannot do 'SET long'").then_some(());
+    eventually("the log names the key", SOON, is_logged);
     assert!(ask(&mut client, "REPLICAOF NO ONE FORCE").is_ok());
     assert_eq!(ask(&mut client, "INCR n"), Reply::Integer(2));
 }

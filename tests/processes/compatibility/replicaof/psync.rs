@@ -169,7 +169,7 @@ fn data_that_a_replica_may_lack_stops_its_link_by_name_until_it_is_deleted() {
         let (node, client) = (&cluster.nodes[0], &mut cluster.nodes[0].resp());
         let replica = start_replica(&program, node);
         let mut cases = vec![
-            ("JSON.SET odd $ 1", "odd (database 2): its type ReJSON-RL is outside Redis's core"),
+            ("JSON.SET odd $ 1", "'...' in database 2: its type ReJSON-RL is outside Redis's core"),
             ("TS.ADD odd 1 1", "its type TSDB-TYPE"),
             ("XADD odd 1 f v, XGROUP CREATE odd g 0, XNACK odd g FAIL IDS 1 1 FORCE", "XNACK"),
         ];
@@ -186,7 +186,8 @@ fn data_that_a_replica_may_lack_stops_its_link_by_name_until_it_is_deleted() {
             let (mut reader, count) = (replica.resp(), client.get("before").unwrap());
             assert!(reader.get("mark").is_some());
             say(&mut reader, "SELECT 2");
-            assert!(reader.get("before") != Some(count) && node.log().contains("odd (database 2)"));
+            assert!(reader.get("before") != Some(count));
+            assert!(node.log().contains("'odd' in database 2"));
             say(client, "DEL odd");
         }
         assert_follows(&replica, node);

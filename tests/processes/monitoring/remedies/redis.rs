@@ -80,7 +80,8 @@ pub fn remove_what_the_replica_cannot_hold(kind: Kind) -> Option<Ended> {
     let node = &cluster.nodes[0];
     say(node, "JSON.SET document $ 1");
     let raised = Raised::at(node, kind, "remove the cause");
-    assert!(raised.cause.contains("document"), "{}", raised.cause);
+    assert!(raised.cause.contains("the log names the key"), "{}", raised.cause);
+    assert!(node.log().contains("'document' in database 0"));
     say(node, "DEL document");
     replica.wait_for("INFO replication", "master_link_status:up");
     raised.ends(node)

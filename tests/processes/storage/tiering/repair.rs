@@ -207,6 +207,27 @@ fn with_damaged_lists(size: usize, lost: fn(usize) -> usize) -> Cluster {
 }
 
 #[test]
+fn only_the_log_names_the_key_that_has_failed_a_save() {
+    let _shared = shared();
+    let dir = tempfile::tempdir().unwrap();
+    let dump = dir.path().join("dump.rdb");
+    let mut cluster = cold_cluster(1, &["--dump-file", dump.to_str().unwrap()]);
+    cluster.nodes[0].resp().set("secret", &value(0));
+    await_cold(&cluster.nodes[0], 1);
+    stop_with_snapshots(&mut cluster.nodes);
+    let node = &mut cluster.nodes[0];
+    damage(node, "values", 0..1);
+    node.start();
+    node.wait_until_ready();
+    let client = &mut node.resp();
+    assert!(ask(client, "SAVE").error().is_some());
+    assert!(client.info("dump_error").contains("'...' in database 0 is damaged"));
+    assert!(!ask(client, "INFO everything").text().contains("'secret'"));
+    let is_logged = || node.log().contains("'secret' in database 0 is damaged").then_some(());
+    eventually("the log names the key", SOON, is_logged);
+}
+
+#[test]
 fn errors_that_come_up_while_a_reply_is_written_are_counted() {
     let _shared = shared();
     let cluster = with_damaged_lists(1, |_| 50);

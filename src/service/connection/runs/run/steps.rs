@@ -83,6 +83,7 @@ impl Run {
         if !step.is_read_only() {
             self.writes_end = self.len();
         }
+        self.note_written(std::slice::from_ref(&step), state);
         self.scripts.steps.push(step);
         self.note_steps(route, len, state);
         true
@@ -106,9 +107,27 @@ impl Run {
     ) {
         self.shapes.push(ReplyShape::Exec);
         self.writes_end = usize::from(!steps.iter().all(JobStep::is_read_only));
+        self.note_written(&steps, state);
         self.scripts.steps = steps;
         self.scripts.watched = Some(watched);
         self.note_steps(route, len, state);
+    }
+
+    /// Notes the keys that scripts declare and may write, if their client has asked for NOLOOP.
+    #[inline]
+    fn note_written(&mut self, steps: &[JobStep], state: &ConnState) {
+        if !state.caching.tracking.as_ref().is_some_and(|tracking| tracking.no_loop) {
+            return;
+        }
+        for step in steps {
+            if let JobStep::Run(call) = step
+                && !call.is_read_only
+            {
+                let bytes = call.keys().map(|key| self.keys.add_declared(key)).sum();
+                self.add_bytes(bytes);
+            }
+        }
+        self.keys.number = state.profile.commands;
     }
 
     fn note_steps(&mut self, route: Route, len: usize, state: &ConnState) {
