@@ -93,6 +93,20 @@ impl<'a> Command<'a> {
         Command::cost_flags_of_all(commands).grows
     }
 
+    /// The database whose keys it writes: for MOVE and COPY, the destination. `None` for a read,
+    /// for a command that names no key, and for one that holds others.
+    pub fn written_database(&self) -> Option<Database> {
+        if !self.is_write() || !matches!(self.scope(), Scope::NamedKeys | Scope::AllKeys(_)) {
+            return None;
+        }
+        if let Command::Move(it) = self {
+            return Some(Database::of(it.to));
+        }
+        let mut first = None;
+        self.for_each_key(&mut |key| _ = first.get_or_insert(key));
+        first.map(Database::of)
+    }
+
     /// True if it concerns all keys of a database, or runs atomically with a command that does.
     pub fn concerns_all_keys(&self) -> bool {
         match self.scope() {

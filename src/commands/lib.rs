@@ -93,7 +93,8 @@ families! {
     hyperloglog { PfAdd<'a>, PfCount<'a>, PfMerge<'a>, PfDebug<'a> };
     internal { Exec<'a>, Watch<'a>, Scripted<'a>, Merge, DeleteExpired<'a>, ChangeMembers,
         ChangeUser<'a>, Foreign<'a>, Group, Evict<'a>, SetEvictionPolicy, Follow<'a>, Boundary,
-        Put<'a>, PutStaged<'a>, After, LoadUsers, DeclarePolicy, DeclareSetting };
+        Put<'a>, PutStaged<'a>, After, LoadUsers, DeclarePolicy, DeclareSetting, SetQuotas,
+        EvictAtQuota<'a> };
     json { JsonSet<'a>, JsonMSet<'a>, JsonDel<'a>, JsonClear<'a>, JsonNumOp<'a>, JsonStrAppend<'a>,
         JsonToggle<'a>, JsonArrInsert<'a>, JsonArrPop<'a>, JsonArrTrim<'a>, JsonArrIndex<'a>,
         JsonGet<'a>, JsonMGet<'a>, JsonInspect<'a> };

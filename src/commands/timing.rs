@@ -167,7 +167,7 @@ impl Command<'_> {
             Command::Scripted(_) => "script-effects",
             Command::Group(_) => "group-step",
             Command::DeleteExpired(_) => "expiry",
-            Command::Evict(_) => "eviction",
+            Command::Evict(_) | Command::EvictAtQuota(_) => "eviction",
             command => command.operation_name(),
         }
     }

@@ -305,6 +305,8 @@ mod tests {
             ("5000 --consistency weak", "weak"),
             ("5000 --maxmemory-policy lru", "allkeys-lru"),
             ("5000 --maxmemory-policy 16:allkeys-lru", "no database 16"),
+            ("5000 --maxmemory-quota 5:much", "--maxmemory-quota"),
+            ("5000 --maxmemory-quota 16:1mb", "--maxmemory-quota: there is no database 16"),
             ("5000 --max-backlog 2gb", "at most 1gb"),
             ("5000 --max-clock-offset 0", "must not be 0"),
             ("5000 --requirepass-file /etc/nowhere/at/all", "/etc/nowhere/at/all"),

@@ -17,7 +17,9 @@ use std::sync::Arc;
 
 use nodesync_base::clock::Now;
 use nodesync_base::types::groups::ForeignId;
-use nodesync_base::types::{Database, Key, KeyState, Predecessor, QueuePlace, RequestId};
+use nodesync_base::types::{
+    Database, Key, KeyState, Predecessor, QueuePlace, RequestId, SharedQuotas,
+};
 use nodesync_protocol::{JobEnd, JobStep, ReadConsistency};
 use nodesync_service::{RepairWait, Request};
 use nodesync_store::{ReadWriteSet, StagedWrites, Store};
@@ -25,7 +27,7 @@ use nodesync_store::{ReadWriteSet, StagedWrites, Store};
 use super::Scripts;
 use super::claim::Claim;
 use super::host::{BlockedKeys, Blocker, Interrupted, ScriptNode};
-use super::lane::{LaneId, LaneWait};
+use super::lane::{Lane, LaneId, LaneWait};
 use super::placement::{Placement, PlacementEvent};
 use super::requests::{
     InFlightRequest, LaunchedUnit, ReadOnlyRound, RequestPurpose, ScriptShell, TentativeResult,
@@ -63,6 +65,24 @@ struct RoundBatch {
     delegating: Vec<LaneId>,
     /// The lanes that need the result of a write in flight.
     unsettled: Vec<LaneId>,
+    /// `None` while no database has a quota.
+    quotas: Option<SharedQuotas>,
+}
+
+impl RoundBatch {
+    /// True if the round may fill the database of a lane's next script. The log refuses the writes
+    /// of a round together, so a script near its quota gets a round of its own.
+    #[inline]
+    fn nears_quota<L>(&self, lane: &Lane<L>, round: &Round) -> bool {
+        let Some(quotas) = &self.quotas else { return false };
+        let (job, at) = lane.next();
+        let database = job.steps.iter().skip(at).find_map(|step| match step {
+            JobStep::Run(call) => Some(call.database),
+            _ => None,
+        });
+        let headroom = database.and_then(|database| quotas.headroom_of(database));
+        headroom.is_some_and(|headroom| round.bytes() as u64 >= headroom)
+    }
 }
 
 /// The turn of one lane in a round.
@@ -191,10 +211,12 @@ impl<L> Scripts<L> {
         // The entry may get the time of the long claim, which is too early for a later job.
         let has_long_claim = self.claim.as_ref().is_some_and(Claim::is_long);
         let mut now = node.now();
-        let has_cold = node.store().has_cold();
+        let store = node.store();
+        let has_cold = store.has_cold();
+        batch.quotas = store.has_quotas().then(|| Arc::clone(store.quotas()));
         while let Some(lane) = self.lanes.front() {
             let job = lane.next().0;
-            let is_single = lane.is_single() || has_long_claim;
+            let is_single = lane.is_single() || has_long_claim || batch.nears_quota(lane, round);
             // The log drops a later copy of a forwarded job only if another entry has done it.
             let is_copy = job.foreign_id().is_some_and(|id| batch.forwarded.contains(&id));
             let has_had_turn = lane.in_flight() == Some(self.requests.next_ticket);
@@ -333,7 +355,8 @@ impl<L> Scripts<L> {
                 return Ok(LaneWait::Stop);
             }
             let (job, at) = lane.next();
-            if !round.takes(job, turn.now) || at == 0 && (is_single || lane.is_single()) {
+            let is_full = !round.takes(job, turn.now) || batch.nears_quota(lane, round);
+            if is_full || at == 0 && (is_single || lane.is_single()) {
                 let can_follow = job.caller.level.rules().has_pipelines;
                 return Ok(if can_follow { LaneWait::Turn } else { LaneWait::Stop });
             }

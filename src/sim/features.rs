@@ -127,13 +127,15 @@ pub enum Feature {
     /// All disks and links become slow. In the end nodes also keep pausing or crashing, and one
     /// is slow or away while the group has little memory or disk space.
     Slowness,
+    /// A client keeps filling two caches, and changes their quotas.
+    Quotas,
 }
 
 /// Names that the command line accepts and ignores, because every run has their behaviour.
 const ALWAYS_ON: [&str; 4] = ["timely-reads", "wake-ups", "commit-broadcasts", "thrifty-reads"];
 
 /// The pairs that no run has, each with its reason. A seed that draws both keeps the first.
-const FORBIDDEN_PAIRS: [(Feature, Feature, &str); 20] = [
+const FORBIDDEN_PAIRS: [(Feature, Feature, &str); 21] = [
     (Feature::Replicaof, Feature::IndexCache, "a follower takes no client's index"),
     (Feature::Replicaof, Feature::TimeSeries, "a follower takes no client's write"),
     (Feature::Replicaof, Feature::GuessedDatabases, "a follower takes no client's write"),
@@ -143,6 +145,7 @@ const FORBIDDEN_PAIRS: [(Feature, Feature, &str); 20] = [
     (Feature::Replicaof, Feature::StuckLogs, "no client can fill the log of a follower"),
     (Feature::Replicaof, Feature::CrashLoops, "no client can write a fatal entry to a follower"),
     (Feature::Replicaof, Feature::Eviction, "a cluster that follows a source never evicts"),
+    (Feature::Replicaof, Feature::Quotas, "no client can fill a database of a follower"),
     (Feature::Replicaof, Feature::SearchBatches, "a source writes too few documents for batches"),
     (Feature::Replicaof, Feature::HybridSearch, "the documents of a source have no vectors"),
     (Feature::Replicaof, Feature::FullDisks, "no client can fill the disks of a follower"),
@@ -169,7 +172,7 @@ impl Feature {
                 4
             }
             SlowScripts | Search | Eviction | UpgradeFrom8 | Removals | Tombstones | FullDisks
-            | Labels | TemporaryIndexes | UpgradeFrom9 | UpgradeFrom10 => 5,
+            | Labels | TemporaryIndexes | UpgradeFrom9 | UpgradeFrom10 | Quotas => 5,
             IndexCache | SearchBatches | GuessedDatabases | HybridSearch => 6,
             Standbys | Maintenance | Slowness => 8,
             // Many requests are refused in these runs, which leaves less for the other checks.

@@ -321,6 +321,11 @@ impl Plan {
         self.enable_upgrades(seed, place);
     }
 
+    /// True if the caches may evict keys among the faults.
+    pub fn evicts(&self) -> bool {
+        self.has(Feature::Eviction) || self.has(Feature::Quotas)
+    }
+
     fn enable_upgrades(&mut self, seed: u64, place: Option<usize>) {
         if self.has(Feature::UpgradeFrom6) {
             let mut release = draw_early_release(seed, place);
@@ -329,6 +334,7 @@ impl Plan {
                 Feature::Json,
                 Feature::Maxmemory,
                 Feature::Eviction,
+                Feature::Quotas,
                 Feature::UpgradeFrom8,
                 Feature::UpgradeFrom9,
                 Feature::UpgradeFrom10,

@@ -86,7 +86,8 @@
 //! The store knows no command on data: it offers its records to the operations of `commands`
 //! (`read/records.rs`, `apply/keyspace.rs`). It runs those of the cluster itself, such as
 //! transactions (`apply/batch.rs`). An entry brings a memory limit, and writes that would pass it
-//! are refused on all replicas alike (`apply/admission.rs`).
+//! are refused on all replicas alike (`apply/admission.rs`). So are writes that would pass the
+//! quota of their database (`apply/quota.rs`).
 //!
 //! # Eviction
 //! The leader names victims in the log (`removal/eviction.rs`). The time and the frequency of reads
@@ -183,7 +184,8 @@ use std::sync::{Arc, Weak};
 use nodesync_base::types::groups::Layout;
 use nodesync_base::types::libraries::Libraries;
 use nodesync_base::types::{
-    Index, Record, SharedPolicies, SharedUsers, UnixTime, Version, WorkingMemory,
+    EvictionPolicy, Index, Record, SharedPolicies, SharedQuotas, SharedUsers, UnixTime, Version,
+    WorkingMemory,
 };
 use nodesync_search::Catalog;
 
@@ -338,6 +340,17 @@ impl Stats {
         self.memory() + self.tombstones * Record::OVERHEAD_BYTES
     }
 
+    /// The number of keys that a policy allows to evict.
+    pub fn evictable_by(&self, policy: EvictionPolicy) -> u64 {
+        if policy.allows(false) {
+            self.keys
+        } else if policy.evicts() {
+            self.expires
+        } else {
+            0
+        }
+    }
+
     /// The mean time to live of the keys with a deadline, in milliseconds (Redis: `avg_ttl`).
     pub fn mean_ttl(&self, now: UnixTime) -> u64 {
         // Wrapped by as much as the sum, so the difference is right as long as it fits 63 bits.
@@ -351,6 +364,7 @@ impl Store {
     fn empty(this: &Weak<Store>) -> Store {
         let metadata = SharedMetadata::default();
         let indexes = Indexes::new(metadata.shared_catalog());
+        let published = Published::new(Arc::clone(&metadata.quotas));
         Store {
             slots: Slots::default(),
             metadata,
@@ -359,7 +373,7 @@ impl Store {
             completions: SharedCompletions::default(),
             groups: Groups::default(),
             following: Following::default(),
-            published: Published::default(),
+            published,
             due: Due::default(),
             indexes,
             this: this.clone(),
@@ -488,6 +502,18 @@ impl Store {
     /// The eviction policies as of the last applied entry. The handle also shows later changes.
     pub fn policies(&self) -> &SharedPolicies {
         &self.metadata.policies
+    }
+
+    /// The quotas and the sizes of the databases. The handle also shows later changes.
+    #[inline]
+    pub fn quotas(&self) -> &SharedQuotas {
+        &self.metadata.quotas
+    }
+
+    /// True if a database has a quota, and the feature level lets the log enforce it.
+    #[inline]
+    pub fn has_quotas(&self) -> bool {
+        self.quotas().has_any() && self.published.rules().has_quotas
     }
 
     /// The indexes of search.

@@ -109,8 +109,10 @@ impl<'a> Overlays<'a> {
         if self.slots.key_orders().are_used() && existed != write.has_value() {
             SlotWriter::new(self.slots, self.published).note_name(&slot, key);
         }
-        if replaced.is_none() {
-            self.slots.overlay_count().add_one();
+        self.published.add_undrained(write);
+        match &replaced {
+            Some(older) => self.published.subtract_undrained(older),
+            None => self.slots.overlay_count().add_one(),
         }
         drop(slot);
         drop(replaced);

@@ -143,14 +143,15 @@ impl<'a> SlotWriter<'a> {
         }
         publish();
         drop(slots);
-        self.count_forgotten(forgotten.len());
+        self.count_forgotten(&forgotten);
         (old, replaced)
     }
 
-    /// Counts `count` records that have left the overlays.
-    pub(crate) fn count_forgotten(self, count: usize) {
-        if count > 0 {
-            self.slots.overlay_count().subtract(count as u64, self.published.applied() + 1);
+    /// Counts records that have left the overlays.
+    pub(crate) fn count_forgotten(self, records: &[Record]) {
+        if !records.is_empty() {
+            records.iter().for_each(|record| self.published.subtract_undrained(record));
+            self.slots.overlay_count().subtract(records.len() as u64, self.published.applied() + 1);
         }
     }
 }

@@ -21,8 +21,14 @@ type Names = BTreeSet<String>;
 const PAGE: &str = "docs/reference/metrics.md";
 
 /// Fields of `INFO` that go on with a number, and the manual's placeholder for it.
-const NUMBERED: [(&str, &str); 5] =
-    [("db", "N"), ("group", "N"), ("redis_replica", "N"), ("slave", "N"), ("raft_node", "ID")];
+const NUMBERED: [(&str, &str); 6] = [
+    ("db", "N"),
+    ("memory_db", "N"),
+    ("group", "N"),
+    ("redis_replica", "N"),
+    ("slave", "N"),
+    ("raft_node", "ID"),
+];
 
 /// Fields of `INFO` that go on with a name, and the manual's placeholder for it.
 const NAMED: [(&str, &str); 5] = [

@@ -27,17 +27,25 @@ pub enum ClusterSetting {
     EncryptTo,
     /// `requirepass`. Its value is the SHA-256 digest of the password.
     Password,
+    /// `maxmemory-quota`. Its value is the byte form of [`super::Quotas`].
+    Quota,
 }
 
 impl ClusterSetting {
     /// All of them.
-    pub const ALL: &[ClusterSetting] =
-        &[ClusterSetting::EvictionPolicy, ClusterSetting::EncryptTo, ClusterSetting::Password];
+    pub const ALL: &[ClusterSetting] = &[
+        ClusterSetting::EvictionPolicy,
+        ClusterSetting::EncryptTo,
+        ClusterSetting::Password,
+        ClusterSetting::Quota,
+    ];
 
     /// True if the cluster withdraws the setting once every member has started without it.
     fn ends_when_absent(self) -> bool {
         match self {
-            ClusterSetting::EvictionPolicy | ClusterSetting::Password => true,
+            ClusterSetting::EvictionPolicy | ClusterSetting::Password | ClusterSetting::Quota => {
+                true
+            }
             // One failed template reaches all members, and plain text cannot be called back.
             ClusterSetting::EncryptTo => false,
         }
@@ -106,7 +114,7 @@ struct Start {
     has_value: bool,
 }
 
-byte_form!(enum ClusterSetting { 0 EvictionPolicy, 1 EncryptTo, 2 Password });
+byte_form!(enum ClusterSetting { 0 EvictionPolicy, 1 EncryptTo, 2 Password, 3 Quota });
 byte_form!(struct ClusterMember { log, id });
 byte_form!(struct SettingDeclaration { setting, member, directory, value, dropped, others });
 owned_form!(SettingDeclaration);

@@ -11,6 +11,7 @@ use std::sync::atomic::{AtomicBool, AtomicU8, Ordering};
 
 use xxhash_rust::xxh3::xxh3_64;
 
+use super::database_list::{self, DatabaseList};
 use super::{Database, Level, Metadata, Replicated};
 use crate::codec::{ByteForm, Malformed, Reader, byte_form, owned_form};
 
@@ -98,9 +99,9 @@ impl ByteForm for EvictionPolicy {
 
 /// A value of `maxmemory-policy`: policies for one database or for all, applied in order.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct PolicyChange(Vec<(Option<Database>, EvictionPolicy)>);
+pub struct PolicyChange(DatabaseList<EvictionPolicy>);
 
-byte_form!(PolicyChange(Vec<(Option<Database>, EvictionPolicy)>));
+byte_form!(PolicyChange(DatabaseList<EvictionPolicy>));
 owned_form!(PolicyChange);
 
 impl PolicyChange {
@@ -114,11 +115,7 @@ impl PolicyChange {
     /// # Errors
     /// A sentence that names the database.
     pub fn check_databases(&self, databases: usize) -> Result<(), String> {
-        let mut named = self.0.iter().filter_map(|(database, _)| *database);
-        match named.find(|database| usize::from(database.0) >= databases) {
-            Some(database) => Err(format!("there is no database {database}")),
-            None => Ok(()),
-        }
+        database_list::check_databases(&self.0, databases)
     }
 }
 
@@ -126,26 +123,14 @@ impl FromStr for PolicyChange {
     type Err = String;
 
     fn from_str(text: &str) -> Result<PolicyChange, String> {
-        let item = |item: &str| {
-            let (database, name) = match item.trim().split_once(':') {
-                Some((number, name)) => (Some(Database(number.parse().ok()?)), name),
-                None => (None, item.trim()),
-            };
-            let policy = EvictionPolicy::all().find(|it| name.eq_ignore_ascii_case(it.name()))?;
-            Some((database, policy))
-        };
-        if text.split(',').nth(Database::COUNT_MAX + 1).is_some() {
-            return Err("the list has more policies than there are databases".into());
-        }
-        // The first words are Redis's.
-        text.split(',').map(item).collect::<Option<_>>().map(PolicyChange).ok_or_else(|| {
+        let policy =
+            |name: &str| EvictionPolicy::all().find(|it| name.eq_ignore_ascii_case(it.name()));
+        // These words are Redis's.
+        let expected = || {
             let names: Vec<_> = EvictionPolicy::all().map(EvictionPolicy::name).collect();
-            format!(
-                "argument(s) must be one of the following: {}; for one database, write its number \
-                 and a colon first",
-                names.join(", ")
-            )
-        })
+            format!("argument(s) must be one of the following: {}", names.join(", "))
+        };
+        database_list::parse(text, "policies", policy, expected).map(PolicyChange)
     }
 }
 
@@ -177,12 +162,7 @@ impl EvictionPolicies {
     /// Makes a change.
     pub fn change(&mut self, change: &PolicyChange) {
         self.is_set = true;
-        for (database, policy) in &change.0 {
-            match database {
-                Some(database) => self.by_database[usize::from(database.0)] = *policy,
-                None => self.by_database.fill(*policy),
-            }
-        }
+        database_list::apply(&change.0, &mut self.by_database);
     }
 
     /// True if some database has another policy in `other`.
@@ -237,10 +217,7 @@ impl fmt::Display for EvictionPolicies {
         let count =
             |policy: &EvictionPolicy| self.by_database.iter().filter(|it| *it == policy).count();
         let common = EvictionPolicy::all().max_by_key(count).unwrap_or_default();
-        f.write_str(common.name())?;
-        let mut others =
-            Database::all().zip(self.by_database).filter(|(_, policy)| *policy != common);
-        others.try_for_each(|(database, policy)| write!(f, ",{database}:{}", policy.name()))
+        database_list::write(f, common.name(), self.by_database.map(EvictionPolicy::name))
     }
 }
 

@@ -47,6 +47,7 @@
 //! | | snapshots and archived entries have the level that they need as their version |
 //! | | the catalog records whether an index has fitted into the memory of a group with tiering |
 //! | | the source and the fence have a revision; the log names a kept replica of Redis |
+//! | | memory quotas of databases |
 //! | | followers report the index that they have applied; empty polls stay out of the log |
 //! | | the work of XREADGROUP CLAIM counts only the pending entries that it meets |
 //! | | a forwarded script returns the states of its keys, for NOLOOP
@@ -199,6 +200,9 @@ impl Level {
 
     /// A read finds that a consumer would get nothing, and a later entry notes that it was seen.
     pub const EMPTY_POLLS: Level = Level(11);
+
+    /// A database may have a memory quota.
+    pub const QUOTAS: Level = Level(11);
 
     /// The newest level of the last release.
     pub const RELEASED: Level = Level(10);
@@ -457,6 +461,9 @@ rules! {
 
     /// Each REPLICAOF without a revision begins a new one.
     has_source_revisions: Level::SOURCE_REVISIONS,
+
+    /// A database may have a memory quota, and a refusal may name it.
+    has_quotas: Level::QUOTAS,
 
     /// A program that knows this level reads a welcome with several proofs.
     reads_all_proofs: Level::ALL_PROOFS,

@@ -11,6 +11,7 @@ mod compact_map;
 pub mod control;
 mod damage;
 mod database;
+mod database_list;
 mod date;
 mod declarations;
 mod declared_policies;
@@ -36,6 +37,7 @@ mod memory_limit;
 mod metadata;
 mod outcome;
 pub mod patterns;
+mod quotas;
 mod record;
 mod redis_version;
 mod source;
@@ -77,6 +79,7 @@ pub use outcome::{
     CapturedRead, DeferredRead, Elements, Failure, Lifetime, Outcome, RemoteReply, ReplyBudget,
     ReplyFormat, ReplyId, SentBack, StopReason, Streamed,
 };
+pub use quotas::{Quota, QuotaChange, Quotas, SharedQuotas};
 pub use record::{
     COLD_LEN_MIN, Discount, Key, LoggedWrite, LoggedWrites, Record, SharedBytes, ShortWrite, Value,
     Write, Writes, decode_writes, encode_writes, huge_loads, share_writes,
@@ -185,6 +188,9 @@ pub enum Rejected {
     /// The data has reached a node's `maxdisk`. The rules of `maxmemory` apply.
     #[error("command not allowed when used disk > 'maxdisk'.")]
     OutOfDisk,
+    /// A write would take this database past its [`Quota`].
+    #[error("{start} of database {0}.", start = Rejected::OVER_QUOTA)]
+    OverQuota(Database),
     /// A write would pass [`MemoryLimit::load`].
     #[error(
         "not done: with 'maxdisk', a write or a transaction may load or build at most a quarter of \
@@ -221,9 +227,13 @@ pub enum Rejected {
 }
 
 impl Rejected {
-    /// True if `maxmemory` or `maxdisk` is the reason.
+    /// The beginning of the text of [`Rejected::OverQuota`].
+    pub const OVER_QUOTA: &str = "command not allowed when used memory > 'maxmemory-quota'";
+
+    /// True if `maxmemory`, `maxdisk` or a quota is the reason.
     pub fn is_oom(self) -> bool {
-        matches!(self, Rejected::OutOfMemory | Rejected::OutOfDisk | Rejected::TooMuchToLoad)
+        use Rejected::{OutOfDisk, OutOfMemory, OverQuota, TooMuchToLoad};
+        matches!(self, OutOfMemory | OutOfDisk | TooMuchToLoad | OverQuota(_))
     }
 }
 
@@ -279,7 +289,7 @@ impl Unserved {
         self.is_oom() || self == Rejected::DiskFull.into()
     }
 
-    /// True if `maxmemory` or `maxdisk` is the reason.
+    /// True if `maxmemory`, `maxdisk` or a quota is the reason.
     pub fn is_oom(self) -> bool {
         matches!(self, Unserved::Rejected(reason) if reason.is_oom())
     }

@@ -1,6 +1,6 @@
-//! The operations of eviction: the change of policies, and the removal of victims.
+//! The operations of eviction: the change of policies and quotas, and the removal of victims.
 
-use nodesync_base::types::{PolicyChange, Version};
+use nodesync_base::types::{Database, PolicyChange, QuotaChange, Version};
 
 use crate::prelude::*;
 
@@ -11,6 +11,8 @@ const SET_POLICY: u8 = 0;
 const EVICT: u8 = 1;
 // 2 is OBJECT FREQ.
 const DECLARE_POLICY: u8 = 3;
+const SET_QUOTAS: u8 = 4;
+const EVICT_AT_QUOTA: u8 = 5;
 
 /// CONFIG SET `maxmemory-policy` → `Done`, or `Nil` if it is initial and comes too late.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -92,9 +94,59 @@ impl<'a> Operation<'a> for Evict<'a> {
     }
 }
 
+/// CONFIG SET `maxmemory-quota` → `Done`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct SetQuotas {
+    pub change: QuotaChange,
+}
+
+scope!(SetQuotas = Scope::Metadata);
+encoding!(SetQuotas = EVICTION {} SET_QUOTAS { change });
+bindings!(SetQuotas {});
+
+impl<'a> Operation<'a> for SetQuotas {
+    access!(Write by store);
+    needs!(nothing);
+
+    fn properties(&self) -> Properties {
+        Properties::new(Level::QUOTAS, CHEAP)
+    }
+
+    fn cost(&self, _: &mut Estimate<'a, impl Sizes>) -> Cost {
+        Cost::BY_LENGTH
+    }
+}
+
+/// An [`Evict`] that changes nothing outside of one database → `Integer`, the number of keys.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct EvictAtQuota<'a> {
+    pub database: Database,
+    /// The quota for which the leader has chosen the victims. Under another one they stay.
+    pub quota: u64,
+    pub victims: Vec<(&'a [u8], Version)>,
+    pub floor: Version,
+}
+
+scope!(EvictAtQuota<'a> = Scope::Cleanup);
+encoding!(EvictAtQuota<'a> = EVICTION {} EVICT_AT_QUOTA { database, quota, victims, floor });
+bindings!(EvictAtQuota<'_> {});
+
+impl<'a> Operation<'a> for EvictAtQuota<'a> {
+    access!(Write by store);
+    needs!(nothing);
+
+    fn properties(&self) -> Properties {
+        Properties::new(Level::QUOTAS, CHEAP)
+    }
+
+    fn cost(&self, _: &mut Estimate<'a, impl Sizes>) -> Cost {
+        Cost::BY_LENGTH
+    }
+}
+
 impl Command<'_> {
-    /// True if these encoded commands are an [`Evict`].
+    /// True if these encoded commands are an [`Evict`] or an [`EvictAtQuota`].
     pub fn is_eviction(commands: &[u8]) -> bool {
-        commands.starts_with(&[EVICTION, EVICT])
+        matches!(commands, [EVICTION, EVICT | EVICT_AT_QUOTA, ..])
     }
 }

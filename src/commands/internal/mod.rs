@@ -13,7 +13,7 @@ mod transaction;
 
 pub use cluster::{ChangeMembers, ChangeUser, Foreign, Group, GroupStepExt, LoadUsers};
 pub(super) use eviction::EVICTION;
-pub use eviction::{DeclarePolicy, Evict, SetEvictionPolicy};
+pub use eviction::{DeclarePolicy, Evict, EvictAtQuota, SetEvictionPolicy, SetQuotas};
 pub use follow::{Follow, FollowStep, SourceBatch, SourceChange};
 pub use groups::{Put, PutStaged};
 pub use ordering::{After, Boundary};

@@ -212,6 +212,18 @@ impl Reply {
         }
     }
 
+    /// True for the OOM of a database at its quota.
+    pub fn is_over_quota(&self) -> bool {
+        match self {
+            Reply::Unserved(why) => matches!(why, Unserved::Rejected(Rejected::OverQuota(_))),
+            // The error has passed through a script, and Lua keeps only its text.
+            Reply::Error(text) => {
+                text.strip_prefix("OOM ").is_some_and(|it| it.starts_with(Rejected::OVER_QUOTA))
+            }
+            _ => false,
+        }
+    }
+
     /// The memory of its texts, lists and values. Replies that read the store later count nothing.
     pub fn own_bytes(&self) -> usize {
         match self {
@@ -281,7 +293,10 @@ impl Reply {
             ) => "TRYAGAIN",
             Unserved::Rejected(Rejected::DiskFull | Rejected::DiskStalled) => "MISCONF",
             Unserved::Rejected(
-                Rejected::OutOfMemory | Rejected::OutOfDisk | Rejected::TooMuchToLoad,
+                Rejected::OutOfMemory
+                | Rejected::OutOfDisk
+                | Rejected::TooMuchToLoad
+                | Rejected::OverQuota(_),
             ) => "OOM",
             Unserved::Rejected(Rejected::Joining | Rejected::Loading | Rejected::Copying) => {
                 "LOADING"

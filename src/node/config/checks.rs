@@ -95,6 +95,12 @@ fn check_numbers(args: &NodeArgs, problems: &mut Problems) {
     {
         problems.add(format!("--maxmemory-policy: {why}"));
     }
+    if let Some(quota) = &args.further.maxmemory_quota
+        && args.databases > 0
+        && let Err(why) = quota.check_databases(args.databases)
+    {
+        problems.add(format!("--maxmemory-quota: {why}"));
+    }
 }
 
 /// A node without TCP, or one that accepts no peers, must name no other node. `--extend` names a

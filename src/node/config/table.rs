@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use clap::Parser;
 use nodesync_base::types::{
-    Consistency, Database, Endpoints, Level, NodeId, PolicyChange, RedisVersion,
+    Consistency, Database, Endpoints, Level, NodeId, PolicyChange, QuotaChange, RedisVersion,
 };
 use nodesync_client::tls::Protocols;
 use nodesync_persistence::archive::Recipients;
@@ -447,6 +447,11 @@ pub struct FurtherArgs {
     encrypt_to: Option<String> => encrypt_to: Option<String> as Optional, Cluster
         where |keys| keys.iter().all(|key| key.parse::<Recipients>().is_ok())
             => "needs public keys of one kind (`age1…`), and a build with the feature `encryption`";
+
+    /// Memory quota of each database in each group; 5:200mb for database 5 [default: 0, none]
+    #[arg(long, env = "NODESYNC_MAXMEMORY_QUOTA", value_name = "LIST")]
+    #[arg(help_heading = heading::LIMITS)]
+    maxmemory_quota: Option<QuotaChange> => quota: Option<QuotaChange> as Choice, Cluster;
 
     /// Preload an AOF whose end is cut off
     #[arg(long, env = "NODESYNC_AOF_LOAD_TRUNCATED", value_name = "yes|no", default_value = "no")]

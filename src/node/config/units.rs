@@ -7,7 +7,9 @@ use std::fmt::Display;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use nodesync_base::types::{Consistency, EvictionPolicies, Level, PolicyChange};
+use nodesync_base::types::{
+    Consistency, EvictionPolicies, Level, PolicyChange, QuotaChange, Quotas,
+};
 
 use super::values::{ByteSize, ConsistencyArg, Io, Switch};
 
@@ -64,6 +66,8 @@ units! {
         (Option<u8> => Level) |level| level.map_or(Level::NEWEST, Level), Level::to_string;
         (Option<PolicyChange> => Option<PolicyChange>)
             Option::clone, |change| EvictionPolicies::of(change.as_ref()).to_string();
+        (Option<QuotaChange> => Option<QuotaChange>)
+            Option::clone, |change| Quotas::of(change.as_ref()).to_string();
     }
     // For `--rename-command`: CONFIG GET shows the renamed commands, but not their new names, which
     // are secret.

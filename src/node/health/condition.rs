@@ -135,6 +135,10 @@ kinds! {
     MaxclientsReached: "maxclients_reached", Warning;
     /// A user has reached `maxclients-per-user` at a member.
     UserMaxclientsReached: "user_maxclients_reached", Warning;
+    /// A database has over 90 % of its quota, and no key to evict.
+    DatabaseFull: "database_full", Warning;
+    /// The quotas of the databases do not fit into a member's `maxmemory` or `maxdisk`.
+    QuotasTooLarge: "quotas_too_large", Warning;
     /// A member's resident memory exceeds 90 % of what its process may use.
     ResidentMemoryHigh: "resident_memory_high", Warning;
     /// A member's disk has no headroom for new data.

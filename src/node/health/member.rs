@@ -12,7 +12,7 @@ use nodesync_base::types::{UnixTime, counted, date, size};
 
 use super::condition::{Condition, ConditionKind as Kind, ReadyCheck};
 use super::report::{PeerReport, Report};
-use super::{clients, credentials, leader, settings};
+use super::{clients, credentials, databases, leader, settings};
 
 /// A member that lags behind the leader by more than this raises a condition.
 const LAG_MS_MAX: u64 = 1000;
@@ -85,6 +85,7 @@ pub fn of_itself(report: &Report, may_catch_up: bool) -> Vec<Condition> {
     let found = rules.into_iter().filter_map(|rule| rule(id, report));
     let found = found.chain(leader::conditions(id, report)).chain(settings::conditions(id, report));
     let found = found.chain(credentials::conditions(id, report));
+    let found = found.chain(databases::conditions(id, report));
     replication(id, report, may_catch_up).into_iter().chain(found).collect()
 }
 

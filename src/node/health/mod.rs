@@ -19,6 +19,7 @@
 //! | `leader` | the further rules for the member that leads |
 //! | `settings` | the rules for a member's settings and for Redis's files |
 //! | `credentials` | the rules for nodes with a wrong peer secret or certificate |
+//! | `databases` | the sizes of the databases, and the rules for their quotas |
 //! | [`group`] | the rules for a whole group |
 //! | `redis_replicas` | the replicas of Redis, and the rule for a kept one |
 //! | `merge` | one line for a fact that several members report |
@@ -26,6 +27,7 @@
 mod clients;
 mod condition;
 mod credentials;
+mod databases;
 pub mod group;
 mod group_report;
 mod leader;
@@ -39,6 +41,7 @@ mod tests;
 
 pub use condition::{Condition, ConditionKind, ReadyCheck, Severity};
 pub use credentials::drop_repeats;
+pub use databases::DatabaseReport;
 pub use group_report::GroupReport;
 pub use merge::merged;
 pub use redis_replicas::{KeptReplica, ReplicaReport};

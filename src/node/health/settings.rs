@@ -74,6 +74,7 @@ pub fn conditions(id: u32, report: &Report) -> Vec<Condition> {
 
 fn remedy(id: u32, report: &Report, field: &str) -> String {
     let demote = report.command(&format!("member demote {id}"));
+    let level = Level(report.text("feature_level").parse().unwrap_or_default());
     let level_known = Level(report.text("feature_level_known").parse().unwrap_or_default());
     let remedy = match field.trim_start_matches("setting_differs_") {
         "users" => {
@@ -81,6 +82,12 @@ fn remedy(id: u32, report: &Report, field: &str) -> String {
         }
         "maxmemory_policy" => {
             "edit the setting and restart, or run `CONFIG SET maxmemory-policy VALUE`"
+        }
+        "maxmemory_quota" if !level.rules().has_quotas => {
+            "upgrade all nodes: quotas need feature level 11"
+        }
+        "maxmemory_quota" => {
+            "edit the setting and restart, or run `CONFIG SET maxmemory-quota VALUE`"
         }
         "encrypt_to" => {
             "restart the node with the cluster's value, or with a new one to change that"

@@ -7,13 +7,13 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use nodesync_base::types::{
-    AclFile, Encryption, EvictionPolicies, Members, Metadata, NodeId, Users, size,
+    AclFile, Encryption, EvictionPolicies, Members, Metadata, NodeId, Quotas, Users, size,
 };
 use nodesync_protocol::Parameters;
 
 use super::declared_users;
 use crate::config::{GivenSettings, PeerAddress};
-use crate::state::declarations::{ENCRYPT_TO, POLICY};
+use crate::state::declarations::{ENCRYPT_TO, POLICY, QUOTA};
 use crate::state::shared::Shared;
 
 /// The text of each difference, by the name of its setting.
@@ -28,7 +28,9 @@ pub fn from_files(shared: &Shared, written: &GivenSettings) -> Differences {
     let started = &shared.config.further.given;
     let differ = |name: &String| {
         let (before, now) = (started.values.get(name), written.values.get(name));
-        let given = now.or(before).filter(|_| name != POLICY || now.is_none())?;
+        // `from_cluster` compares these lines with the log.
+        let is_logged = name == POLICY || name == QUOTA;
+        let given = now.or(before).filter(|_| !is_logged || now.is_none())?;
         let file = given.file.as_ref()?;
         let parameter = Parameters::of_flag(name);
         let running = match Parameters::applied().any(|applied| applied == parameter) {
@@ -70,6 +72,11 @@ pub fn from_cluster(shared: &Shared, written: &GivenSettings) -> Differences {
     // A file without the line stands for `noeviction`.
     if own.is_some() || !written.files.configuration.is_empty() {
         compare(POLICY, store.policies().get().to_string(), EvictionPolicies::of(own).to_string());
+    }
+    let edited = written.values.get(QUOTA).and_then(|setting| setting.text.parse().ok());
+    let own = edited.or_else(|| config.quota());
+    if own.is_some() || !written.files.configuration.is_empty() {
+        compare(QUOTA, store.quotas().get().to_string(), Quotas::of(own.as_ref()).to_string());
     }
     if config.level_max < core.level() {
         compare("feature-level", core.level().to_string(), config.level_max.to_string());

@@ -648,6 +648,7 @@ fn server_info(config: &Config, port: u16, memory: &MemoryLimits, writer: &Write
         consistency: config.consistency,
         config: Parameters::new(described)
             .with_policies(writer.store().policies())
+            .with_quotas(writer.store().quotas())
             .with_directives(parse_directive),
         awaited: AwaitedFounders::default(),
         purge_request: PurgeRequest::default(),

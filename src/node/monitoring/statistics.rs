@@ -118,7 +118,11 @@ impl Statistics {
         }
         if !answered.errors.is_empty() {
             self.errors.lock().add(&answered.errors);
-            if answered.errors.iter().any(|(code, _)| code == "OOM") {
+            if answered
+                .errors
+                .iter()
+                .any(|(code, count)| code == "OOM" && *count > answered.quota_errors)
+            {
                 *self.last_oom.lock() = Some(Instant::now());
             }
         }

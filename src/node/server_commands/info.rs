@@ -31,6 +31,7 @@ use nodesync_raft::replica::{PeerStatus, RoleName, Status};
 use nodesync_service::ReplicaLink;
 
 use super::eviction::ignored_flag;
+use crate::health::DatabaseReport;
 use crate::process::logging::dropped_lines;
 use crate::state::backups::BackupProgress;
 use crate::state::shared::Shared;
@@ -408,6 +409,21 @@ fn eviction(shared: &Shared, database: Database, out: &mut String) {
     let is_ignored = ignored_flag(shared).is_some();
     line(out, "maxmemory_policy_flag_ignored", yes_or_no(is_ignored));
     line(out, "evictable_keys", shared.store.eviction().databases().map(|it| it.keys).sum::<u64>());
+    let quotas = shared.store.quotas();
+    line(out, "maxmemory_quotas", quotas.get());
+    // These are no parts of the lines of the section Keyspace, which some clients parse strictly.
+    for database in Database::all() {
+        let stats = shared.store.published.stats_of(database);
+        let quota = quotas.of(database).map_or(0, |quota| quota.0);
+        let is_selectable = usize::from(database.0) < shared.config.databases;
+        if stats.keys > 0 || quota > 0 && is_selectable {
+            let (keys, bytes) = (stats.keys, quotas.bytes_of(database));
+            let evictable = stats.evictable_by(policies.of(database));
+            let size =
+                format!("keys={keys},bytes={bytes},quota={quota},evictable_keys={evictable}");
+            line(out, &format!("{}{database}", DatabaseReport::FIELD), size);
+        }
+    }
 }
 
 fn percent(part: u64, whole: u64) -> String {

@@ -1,5 +1,5 @@
-//! The node's side of the settings that hold for a whole cluster: the eviction policy, the password
-//! and the encryption keys.
+//! The node's side of the settings that hold for a whole cluster: the eviction policy, the quotas,
+//! the password and the encryption keys.
 //!
 //! Each node has these in its own configuration, but only the value in the log counts. A node
 //! *declares* its value by proposing it, and the cluster judges whether the value is an edit, which
@@ -21,6 +21,9 @@ use crate::config::Config;
 /// The name of the eviction policy among the settings.
 pub const POLICY: &str = "maxmemory-policy";
 
+/// The name of the memory quotas among the settings.
+pub const QUOTA: &str = "maxmemory-quota";
+
 /// The name of the public keys among the settings.
 pub const ENCRYPT_TO: &str = "encrypt-to";
 
@@ -41,6 +44,7 @@ impl Shared {
             id: self.id,
             directory: self.boot.incarnation(),
             policy: config.eviction_policy.clone(),
+            quota: config.quota(),
             encryption: Encryption::of(&config.encrypt_to().unwrap_or_default()),
             password: self.server_info.password_digest(),
             declares_password: self.settings.declares_password(),
@@ -96,7 +100,7 @@ impl Shared {
         view.is_some_and(is_recorded)
     }
 
-    /// True while the cluster has yet to take this node's edited `maxmemory-policy`.
+    /// True while the cluster has yet to take this node's edited eviction policy or quotas.
     pub fn awaits_policy(&self) -> bool {
         self.cluster_view().is_some_and(|view| self.declarer().awaits_policy(&view))
     }

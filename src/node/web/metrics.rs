@@ -11,7 +11,7 @@ use std::fmt::{Display, Write};
 use nodesync_raft::replica::RoleName;
 
 use super::Response;
-use crate::health::{self, Condition, ConditionKind, Report};
+use crate::health::{self, Condition, ConditionKind, DatabaseReport, Report};
 use crate::monitoring::stages::StageHistogram;
 use crate::server_commands::info;
 use crate::server_commands::info::groups::groups;
@@ -48,6 +48,7 @@ pub fn metrics(shared: &Shared) -> Response {
         page.sample("cpu_seconds_total", "", user + system);
     }
     page.of_health(&report);
+    page.of_databases(&report);
     page.of_the_cluster(shared);
     page.of_groups(shared);
     page.of_commands(shared);
@@ -111,6 +112,19 @@ impl MetricsText {
                 &labels,
                 u8::from(conditions.iter().any(|condition| condition.kind == *kind)),
             );
+        }
+    }
+
+    fn of_databases(&mut self, report: &Report) {
+        let databases = DatabaseReport::all_of(report);
+        let databases = databases.iter().map(|it| (format!("db=\"{}\"", it.number), it));
+        self.head("database_bytes", GAUGE, "Size of a database's records in the node's group.");
+        for (labels, database) in databases.clone() {
+            self.sample("database_bytes", &labels, database.bytes);
+        }
+        self.head("database_quota_bytes", GAUGE, "The maxmemory-quota of a database that has one.");
+        for (labels, database) in databases.filter(|(_, database)| database.quota > 0) {
+            self.sample("database_quota_bytes", &labels, database.quota);
         }
     }
 

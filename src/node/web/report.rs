@@ -15,7 +15,7 @@ use serde_json::{Value, json};
 
 use super::request::Request;
 use super::{Response, health, lab};
-use crate::health::{Condition, KeptReplica, ReplicaReport, conditions};
+use crate::health::{Condition, DatabaseReport, KeptReplica, ReplicaReport, conditions};
 use crate::monitoring::distribution::Distribution;
 use crate::monitoring::samples::ChartSample;
 use crate::server_commands::info::groups::{GroupView, doubts, groups};
@@ -183,6 +183,7 @@ pub fn view(shared: &Shared, request: &Request) -> Value {
     view["commands"]["errors"] = usage.failed.into();
     // With more fields, `json!` would exceed the compiler's recursion limit.
     view["limits"] = limits(shared, &status);
+    view["databases"] = DatabaseReport::all_of(&report).iter().map(DatabaseReport::json).collect();
     view["redis_replicas"] =
         ReplicaReport::all_of(&report).iter().map(ReplicaReport::json).collect();
     view["kept_replica"] = KeptReplica::of(&report).map(|kept| kept.json()).into();

@@ -6,9 +6,9 @@
 
 use std::time::Duration;
 
-use nodesync_base::types::{PolicyChange, TopicKind, Value, parse_integer};
+use nodesync_base::types::{PolicyChange, QuotaChange, TopicKind, Value, parse_integer};
 use nodesync_commands::table::{Args, Reply, integer, misused, syntax_error};
-use nodesync_commands::{Command, SetEvictionPolicy};
+use nodesync_commands::{Command, SetEvictionPolicy, SetQuotas};
 
 use crate::command::acl;
 use crate::command::catalog::matches;
@@ -19,7 +19,7 @@ use crate::command::spec::HandlerResult;
 use crate::connection::slow_call::LargePart;
 use crate::connection::state::{ConnState, ReplyMode};
 use crate::connection::topics::SubscriptionChange;
-use crate::server::parameters::{Changes, POLICY};
+use crate::server::parameters::{Changes, POLICY, QUOTA};
 use crate::server::setting;
 
 fn lower(word: &[u8]) -> String {
@@ -123,6 +123,7 @@ pub fn config_get(args: Args<'_>, conn: &mut ConnState) -> HandlerResult {
     reply_now(Reply::fields(config.list(is_wanted).into_iter().map(|(name, value)| match name {
         // Sidekiq and BullMQ ask whether their own keys are safe.
         POLICY => (name, Reply::text(config.policy(conn.profile.database).name())),
+        QUOTA => (name, Reply::text(config.quotas().map_or(value, |it| it.get().to_string()))),
         _ => (name, Reply::text(value)),
     })))
 }
@@ -142,58 +143,81 @@ pub fn config_set(args: Args<'_>, conn: &mut ConnState) -> HandlerResult {
             )),
         };
     }
-    let (mut changes, mut policy) = (Vec::new(), None);
+    let (mut changes, mut logged) = (Vec::new(), Vec::<LoggedChange>::new());
     for index in (2..args.count()).step_by(2) {
-        if args.is(index, POLICY) {
-            if policy.replace(args.at(index + 1)).is_some() {
-                return Err(policy_error("duplicate parameter"));
+        if let Some(name) = [POLICY, QUOTA].into_iter().find(|name| args.is(index, name)) {
+            if logged.iter().any(|change| change.name == name) {
+                return Err(set_failed(name, "duplicate parameter"));
             }
+            let change = LoggedChange::parse(name, args.at(index + 1), conn);
+            logged.push(change.map_err(|reason| set_failed(name, reason))?);
             continue;
         }
         let change = conn.server_info.config.parse(args.at(index), args.at(index + 1));
         let change = change.map_err(|text| Reply::error(format!("ERR {text}")))?;
         if changes.iter().any(|(name, _)| *name == change.0) {
-            return Err(Reply::error(format!(
-                "ERR CONFIG SET failed (possibly related to argument '{}') - duplicate parameter",
-                change.0
-            )));
+            return Err(set_failed(change.0, "duplicate parameter"));
         }
         changes.push(change);
     }
-    match policy {
-        Some(value) => set_policy(value, changes, conn),
-        None => submit(NodeRequest::Configure(changes)),
-    }
+    submit_changes(logged, changes, conn)
 }
 
-fn policy_error(reason: impl std::fmt::Display) -> Reply {
+fn set_failed(name: &str, reason: impl std::fmt::Display) -> Reply {
     Reply::error(format!(
-        "ERR CONFIG SET failed (possibly related to argument '{POLICY}') - {reason}"
+        "ERR CONFIG SET failed (possibly related to argument '{name}') - {reason}"
     ))
 }
 
-/// Submits a new `maxmemory-policy` for the log, because it holds for the whole cluster. `others`
-/// are the other changes of the same CONFIG SET, which concern only this node.
-fn set_policy(value: &[u8], others: Changes, conn: &ConnState) -> HandlerResult {
-    let change: PolicyChange = String::from_utf8_lossy(value).parse().map_err(policy_error)?;
-    change.check_databases(conn.server_info.limits.databases).map_err(policy_error)?;
-    let evicts = change.evicts();
-    let command = Command::from(SetEvictionPolicy { change, is_initial: false });
-    if !conn.may_log(&command) {
-        if evicts {
-            return Err(policy_error(
-                "no eviction until all nodes are upgraded: see feature_level in INFO",
-            ));
+/// A new `maxmemory-policy` or `maxmemory-quota`. It holds for the whole cluster, so it goes
+/// through the log.
+struct LoggedChange {
+    name: &'static str,
+    command: Command<'static>,
+    /// The feature that it turns on, if any.
+    feature: Option<&'static str>,
+}
+
+impl LoggedChange {
+    fn parse(name: &'static str, value: &[u8], conn: &ConnState) -> Result<LoggedChange, String> {
+        let (text, databases) = (String::from_utf8_lossy(value), conn.server_info.limits.databases);
+        if name == QUOTA {
+            let change: QuotaChange = text.parse()?;
+            change.check_databases(databases)?;
+            let feature = change.limits().then_some("quota");
+            return Ok(LoggedChange { name, command: SetQuotas { change }.into(), feature });
         }
-        // Some member is too old for eviction, so nothing is evicted anyway.
+        let change: PolicyChange = text.parse()?;
+        change.check_databases(databases)?;
+        let feature = change.evicts().then_some("eviction");
+        let command = SetEvictionPolicy { change, is_initial: false }.into();
+        Ok(LoggedChange { name, command, feature })
+    }
+}
+
+/// Submits the changes of one CONFIG SET. `others` concern only this node.
+fn submit_changes(logged: Vec<LoggedChange>, others: Changes, conn: &ConnState) -> HandlerResult {
+    let mut commands = Vec::new();
+    for LoggedChange { name, command, feature } in logged {
+        if !conn.may_log(&command) {
+            // Some member is too old for the feature, so it is off anyway.
+            let Some(feature) = feature else { continue };
+            let reason =
+                format!("no {feature} until all nodes are upgraded: see feature_level in INFO");
+            return Err(set_failed(name, reason));
+        }
+        // The node may still refuse `maxclients`, and the log could then not be reverted.
+        if feature.is_some() && others.iter().any(|(name, _)| *name == "maxclients") {
+            let reason = "it holds for the whole cluster: set it apart from maxclients";
+            return Err(set_failed(name, reason));
+        }
+        command.encode(&mut commands);
+    }
+    if commands.is_empty() {
         return submit(NodeRequest::Configure(others));
     }
-    // The node may still refuse `maxclients`, and the policy could then not be reverted.
-    if evicts && others.iter().any(|(name, _)| *name == "maxclients") {
-        return Err(policy_error("it holds for the whole cluster: set it apart from maxclients"));
-    }
     let others = Box::new(conn.server_info.config.beside_policy(others));
-    submit(NodeRequest::ChangePolicy { command: command.to_vec().into(), others })
+    submit(NodeRequest::ChangePolicy { command: commands.into(), others })
 }
 
 /// `CONFIG REWRITE`: refused, because a node never writes its settings. The error begins like

@@ -3,7 +3,7 @@
 //! A mistyped command can have its password in any position. So for commands that take passwords,
 //! an argument is shown only if it is valid as something other than a password.
 
-use nodesync_base::types::{PolicyChange, User, is_user_name};
+use nodesync_base::types::{PolicyChange, QuotaChange, User, is_user_name};
 use nodesync_commands::table::{Args, excerpt};
 
 use crate::command::monitor::REDACTED;
@@ -11,7 +11,7 @@ use crate::command::rights::Denied;
 use crate::command::spec::CommandSpec;
 use crate::connection::state::ConnState;
 use crate::server::audit::{AuditEvent, AuditKind};
-use crate::server::parameters::{POLICY, Parameters};
+use crate::server::parameters::{POLICY, Parameters, QUOTA};
 
 /// The most arguments of an event.
 const ARGS_MAX: usize = 32;
@@ -92,6 +92,9 @@ fn is_setting(config: &Parameters, name: &[u8]) -> bool {
 fn is_public_value(config: &Parameters, name: &[u8], value: &[u8]) -> bool {
     if name.eq_ignore_ascii_case(POLICY.as_bytes()) {
         return String::from_utf8_lossy(value).parse::<PolicyChange>().is_ok();
+    }
+    if name.eq_ignore_ascii_case(QUOTA.as_bytes()) {
+        return String::from_utf8_lossy(value).parse::<QuotaChange>().is_ok();
     }
     config.parse(name, value).is_ok_and(|(name, _)| !["masterauth", "requirepass"].contains(&name))
 }

@@ -285,9 +285,9 @@ pub enum NodeRequest {
     Stop,
     /// CONFIG SET.
     Configure(Changes),
-    /// CONFIG SET with `maxmemory-policy`. The answer is `OK` or an error.
+    /// CONFIG SET with `maxmemory-policy` or `maxmemory-quota`. The answer is `OK` or an error.
     ChangePolicy {
-        /// The encoded [`SetEvictionPolicy`](nodesync_commands::SetEvictionPolicy) for the log.
+        /// The encoded commands that set them, for the log.
         command: Bytes,
         /// The other changes of the same CONFIG SET, which concern only this node.
         others: Box<ChangesAroundPolicy>,

@@ -60,6 +60,8 @@ pub struct CommandStats {
     pub calls: Vec<CallCount>,
     /// The code (the first word) of each error reply, and how often it occurred.
     pub errors: Vec<(Cow<'static, str>, u64)>,
+    /// The number of those errors that are the OOM of a quota, and so say nothing about the node.
+    pub quota_errors: u64,
     /// The slow and the large commands, the latest last.
     pub slow: Vec<SlowCall>,
     /// All requests as MONITOR shows them, while any client uses MONITOR.
@@ -86,7 +88,10 @@ impl CommandStats {
 
     pub(crate) fn clear(&mut self) {
         self.calls.clear();
-        self.errors.clear();
+        if !self.errors.is_empty() {
+            self.errors.clear();
+            self.quota_errors = 0;
+        }
         self.uses.clear();
         // Free these lists: they are seldom used, and no memory limit counts their capacity.
         if !self.slow.is_empty() || !self.shown.is_empty() {
@@ -253,6 +258,11 @@ impl CallCounter {
         let took = Duration::ZERO;
         self.answered.calls.push(CallCount { name, calls: 0, failed: 1, rejected: 0, took });
         self.count_error(code);
+    }
+
+    /// Notes that the next error is the OOM of a quota.
+    pub fn note_quota_error(&mut self) {
+        self.answered.quota_errors += 1;
     }
 
     /// Counts an error reply by its first word.

@@ -15,7 +15,7 @@ use std::sync::atomic::{AtomicI64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use nodesync_base::types::{Database, EvictionPolicy, SharedPolicies};
+use nodesync_base::types::{Database, EvictionPolicy, SharedPolicies, SharedQuotas};
 use nodesync_commands::StreamTrim;
 use parking_lot::Mutex;
 
@@ -29,6 +29,9 @@ use super::setting_kind::SettingType::{Bytes, Number, OneOf, Text, YesNo};
 /// The name of the eviction policy. It holds for the whole cluster, so CONFIG SET changes it
 /// through the Raft log.
 pub(crate) const POLICY: &str = "maxmemory-policy";
+
+/// The name of the memory quotas, which hold for the whole cluster too.
+pub(crate) const QUOTA: &str = "maxmemory-quota";
 
 /// The settings that CONFIG SET accepts, and that have no effect.
 #[rustfmt::skip]
@@ -142,6 +145,8 @@ struct ParameterValues {
     numbers: [AtomicI64; TABLE.len()],
     /// `maxmemory-policy`, which belongs to the cluster.
     policies: OnceLock<SharedPolicies>,
+    /// `maxmemory-quota`, which belongs to the cluster.
+    quotas: OnceLock<SharedQuotas>,
     /// Parses the other directives of a redis.conf, which only the node crate knows.
     directives: OnceLock<DirectiveParser>,
 }
@@ -158,6 +163,7 @@ impl Default for ParameterValues {
             values: Mutex::default(),
             numbers: numbers.map(AtomicI64::new),
             policies: OnceLock::new(),
+            quotas: OnceLock::new(),
             directives: OnceLock::new(),
         }
     }
@@ -172,7 +178,7 @@ pub type Changes = Vec<(&'static str, String)>;
 /// effect. `None` means an unknown directive, and an error is the reason for a refusal.
 pub type DirectiveParser = fn(&str, &str) -> Option<Result<(&'static str, String), String>>;
 
-/// The other changes of a CONFIG SET that also sets `maxmemory-policy`.
+/// The other changes of a CONFIG SET that also sets `maxmemory-policy` or `maxmemory-quota`.
 ///
 /// The policy takes a round trip through the log, so the other changes happen before or after it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -239,6 +245,18 @@ impl Parameters {
     pub fn with_policies(self, policies: &SharedPolicies) -> Parameters {
         self.0.policies.get_or_init(|| policies.clone());
         self
+    }
+
+    /// Connects these settings to the quotas of a store.
+    pub fn with_quotas(self, quotas: &SharedQuotas) -> Parameters {
+        self.0.quotas.get_or_init(|| quotas.clone());
+        self
+    }
+
+    /// The quotas and the sizes of the databases, if the settings are connected to a store.
+    #[inline]
+    pub fn quotas(&self) -> Option<&SharedQuotas> {
+        self.0.quotas.get()
     }
 
     /// Lets CONFIG SET also accept the directives that `parser` knows.

@@ -482,7 +482,7 @@ fn reason_code(reason: Rejected) -> u8 {
         | Rejected::ReadOnly
         | Rejected::Copying => 6,
         Rejected::ClockSkew => 7,
-        Rejected::OutOfMemory | Rejected::TooMuchToLoad => 8,
+        Rejected::OutOfMemory | Rejected::TooMuchToLoad | Rejected::OverQuota(_) => 8,
         Rejected::OutOfDisk => 20,
         Rejected::DiskStalled | Rejected::Unreadable => 9,
     }

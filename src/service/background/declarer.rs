@@ -1,6 +1,6 @@
 //! Some settings stand in each node's configuration file, but hold for the whole cluster:
-//! `maxmemory-policy`, `encrypt-to` and `requirepass`. So each node *declares* its values in the
-//! log, and the cluster judges whether a value is an edit or merely old
+//! `maxmemory-policy`, `maxmemory-quota`, `encrypt-to` and `requirepass`. So each node *declares*
+//! its values in the log, and the cluster judges whether a value is an edit or merely old
 //! (`types/declared_settings.rs` has the rule). This file finds the declarations that a node has
 //! yet to propose, and the values by which it acts meanwhile.
 //!
@@ -15,7 +15,7 @@ use nodesync_base::codec::ByteForm;
 use nodesync_base::types::groups::{Group, Ownership};
 use nodesync_base::types::{
     ClusterMember, ClusterSetting, Encryption, EvictionPolicies, Level, Metadata, NodeId,
-    PolicyChange, SettingDeclaration, Users, Verdict,
+    PolicyChange, QuotaChange, Quotas, SettingDeclaration, Users, Verdict,
 };
 use nodesync_commands::{Command, DeclarePolicy, DeclareSetting};
 use nodesync_store::Store;
@@ -30,6 +30,8 @@ pub struct Declarer {
     pub directory: u64,
     /// The node's `maxmemory-policy`.
     pub policy: Option<PolicyChange>,
+    /// The node's `maxmemory-quota`.
+    pub quota: Option<QuotaChange>,
     /// The node's `encrypt-to`.
     pub encryption: Encryption,
     /// The digest of the node's `requirepass`.
@@ -152,6 +154,7 @@ impl Declarer {
             ClusterSetting::EvictionPolicy => {
                 self.policy.as_ref().map(|policy| EvictionPolicies::of(Some(policy)).to_bytes())
             }
+            ClusterSetting::Quota => self.quota.as_ref().map(|it| Quotas::of(Some(it)).to_bytes()),
             ClusterSetting::EncryptTo => {
                 Some(&self.encryption).filter(|keys| !keys.is_default()).map(ByteForm::to_bytes)
             }
@@ -166,6 +169,7 @@ impl Declarer {
     fn records_absence(&self, setting: ClusterSetting, store: &Store) -> bool {
         match setting {
             ClusterSetting::EvictionPolicy => !store.policies().get().is_default(),
+            ClusterSetting::Quota => !store.quotas().get().is_default(),
             ClusterSetting::EncryptTo => {
                 // A new or restored group may lack the key only because its copy of the metadata is
                 // old. Once the copy has the node's own record, it is known to be current.
@@ -200,10 +204,12 @@ impl Declarer {
         })
     }
 
-    /// True while the cluster has yet to take this node's edit of `maxmemory-policy`.
+    /// True while the cluster has yet to take this node's edit of a setting that decides which
+    /// keys are evicted: `maxmemory-policy` or `maxmemory-quota`.
     pub fn awaits_policy(&self, view: &ClusterView) -> bool {
-        let pending = self.pending(ClusterSetting::EvictionPolicy, view);
-        pending.is_some_and(|pending| matches!(pending.verdict, Verdict::Edit | Verdict::Withdrawn))
+        let settings = [ClusterSetting::EvictionPolicy, ClusterSetting::Quota];
+        let mut pending = settings.into_iter().filter_map(|setting| self.pending(setting, view));
+        pending.any(|pending| matches!(pending.verdict, Verdict::Edit | Verdict::Withdrawn))
     }
 
     /// True while this node's `requirepass` may yet change the cluster's password.
@@ -249,6 +255,7 @@ mod tests {
             id: NodeId(1),
             directory: 1,
             policy: None,
+            quota: None,
             encryption: Encryption::Unset,
             password: None,
             declares_password: false,

@@ -6,6 +6,9 @@
 //! The evictor keeps the data some way below the limit of the fullest live member, so that writers
 //! need not wait (`replica/admission/eviction.rs`).
 //!
+//! In the same way it keeps each database below its quota, with victims of that database alone. The
+//! limits take turns, so a flooded database delays no eviction for another limit.
+//!
 //! The evictor has a second job: if the cluster has no eviction policy yet, it proposes the node's
 //! `--maxmemory-policy`.
 //!
@@ -20,9 +23,10 @@ use std::time::Duration;
 use nodesync_base::rng::Rng;
 use nodesync_base::types::groups::SLOTS;
 use nodesync_base::types::{
-    Evictable, EvictionOrder, Index, Key, Level, Metadata, PolicyChange, Record, UnixTime, Version,
+    Database, Evictable, EvictionOrder, Index, Key, Level, Metadata, PolicyChange, Record,
+    UnixTime, Version,
 };
-use nodesync_commands::{Command, Evict, SetEvictionPolicy};
+use nodesync_commands::{Command, Evict, EvictAtQuota, SetEvictionPolicy};
 use nodesync_raft::replica::MemoryPressure;
 use nodesync_store::{EvictingDatabase, Store};
 
@@ -58,14 +62,19 @@ const NAME_BYTES_MAX: usize = 256 << 10;
 /// The most records that a sample visits. Most keys may lack the expiry that the policy asks for.
 const VISITED_MAX: usize = 128 << 10;
 
+/// The limit for which keys are evicted: the quota of a database, or with `None` `maxmemory`.
+type Limit = Option<Database>;
+
 /// The state of a node's evictor.
 #[derive(Debug)]
 pub struct Evictor {
     /// The node's `--maxmemory-policy`.
     configured: Option<PolicyChange>,
     rng: Rng,
-    /// The slot at which the next sample begins.
-    cursor: u16,
+    /// For each limit, the slot at which its next sample begins.
+    cursors: BTreeMap<Limit, u16>,
+    /// The limit of the latest eviction.
+    served: Limit,
     /// The applied index at the latest step.
     applied: Index,
     /// True if the latest step was a proposal.
@@ -94,7 +103,8 @@ struct Sample {
 impl Evictor {
     /// The evictor of a node. It proposes the `configured` policies if the cluster has none.
     pub fn new(configured: Option<PolicyChange>, rng: Rng) -> Evictor {
-        Evictor { configured, rng, cursor: 0, applied: 0, has_proposed: false }
+        let cursors = BTreeMap::new();
+        Evictor { configured, rng, cursors, served: None, applied: 0, has_proposed: false }
     }
 
     /// The next step. `level` is the feature level, the newest format that all members understand.
@@ -116,7 +126,13 @@ impl Evictor {
             Some(pressure) if store.eviction().evictable() != Evictable::Off => {
                 self.evict(pressure, store, is_idle)
             }
-            _ => BackgroundStep::Sleep(Duration::MAX),
+            _ => {
+                // Each replica notes the writes that wait. They are long gone when it comes to lead.
+                if store.has_quotas() {
+                    Database::all().for_each(|database| _ = store.quotas().take_wanted(database));
+                }
+                BackgroundStep::Sleep(Duration::MAX)
+            }
         };
         self.has_proposed = matches!(step, BackgroundStep::Ask(_));
         step
@@ -142,28 +158,74 @@ impl Evictor {
         if !store.published.rules().has_eviction {
             return BackgroundStep::Sleep(INTERVAL);
         }
-        let headroom = (pressure.limit / HEADROOM_PART).min(HEADROOM_MAX);
-        let mark = (pressure.limit - headroom).saturating_sub(store.groups.locks.reserved_bytes());
-        let data = store.data_bytes();
         let databases: Vec<EvictingDatabase> = store.eviction().databases().collect();
-        if data <= mark || databases.is_empty() {
-            return BackgroundStep::Sleep(if is_idle || data < mark / 2 { IDLE } else { INTERVAL });
-        }
-        let wanted = data - mark + (headroom / 4).min(SURPLUS_MAX);
-        let victims = self.sample(store, &databases, wanted).victims(wanted);
-        if victims.is_empty() {
-            return BackgroundStep::Sleep(INTERVAL);
-        }
-        let victims = victims.iter().map(|victim| (&victim.key[..], victim.version)).collect();
-        BackgroundStep::Ask(
-            Command::from(Evict { victims, floor: pressure.drained }).to_vec().into(),
-        )
+        let with_quota = databases.iter().filter(|_| store.has_quotas()).map(Some);
+        let mut turns: Vec<Option<&EvictingDatabase>> = with_quota.chain([None]).collect();
+        let limit_of = |turn: Option<&EvictingDatabase>| turn.map(|it| it.database);
+        turns.sort_by_key(|turn| (limit_of(*turn) <= self.served, limit_of(*turn)));
+        turns.into_iter().fold(BackgroundStep::Sleep(IDLE), |step, turn| {
+            step.or_else(|| {
+                let step = match turn {
+                    Some(evicting) => self.evict_at_quota(*evicting, pressure, store, is_idle),
+                    None => self.evict_at_maxmemory(&databases, pressure, store, is_idle),
+                };
+                if matches!(step, BackgroundStep::Ask(_)) {
+                    self.served = limit_of(turn);
+                }
+                step
+            })
+        })
+    }
+
+    fn evict_at_maxmemory(
+        &mut self,
+        databases: &[EvictingDatabase],
+        pressure: MemoryPressure,
+        store: &Store,
+        is_idle: bool,
+    ) -> BackgroundStep {
+        let headroom = headroom_below(pressure.limit);
+        let mark = (pressure.limit - headroom).saturating_sub(store.groups.locks.reserved_bytes());
+        let fill = Fill { data: store.data_bytes(), mark, headroom };
+        let Some(wanted) = fill.wanted().filter(|_| !databases.is_empty()) else {
+            return fill.sleep(is_idle);
+        };
+        let victims = self.sample(None, store, databases, wanted).victims(wanted);
+        propose(&victims, |victims| Evict { victims, floor: pressure.drained }.into())
+    }
+
+    fn evict_at_quota(
+        &mut self,
+        evicting: EvictingDatabase,
+        pressure: MemoryPressure,
+        store: &Store,
+        is_idle: bool,
+    ) -> BackgroundStep {
+        let (database, quotas) = (evicting.database, store.quotas());
+        let Some(quota) = quotas.of(database) else { return BackgroundStep::Sleep(IDLE) };
+        let headroom = headroom_below(quota.0);
+        // A write that waits may be longer than the headroom.
+        let fitting = quota.size_max().saturating_sub(quotas.take_wanted(database));
+        let reserved = store.groups.locks.reserved_in(database);
+        let mark = fitting.min(quota.0 - headroom).saturating_sub(reserved);
+        let fill = Fill { data: quotas.bytes_of(database), mark, headroom };
+        let Some(wanted) = fill.wanted() else { return fill.sleep(is_idle) };
+        let victims = self.sample(Some(database), store, &[evicting], wanted).victims(wanted);
+        let (quota, floor) = (quota.0, pressure.drained);
+        propose(&victims, |victims| EvictAtQuota { database, quota, victims, floor }.into())
     }
 
     /// Samples enough keys to choose victims of `wanted` bytes among them.
-    fn sample(&mut self, store: &Store, databases: &[EvictingDatabase], wanted: u64) -> Sample {
+    fn sample(
+        &mut self,
+        limit: Limit,
+        store: &Store,
+        databases: &[EvictingDatabase],
+        wanted: u64,
+    ) -> Sample {
         let (mut sample, mut visited) = (Sample::default(), 0);
         let (now, layout, seed) = (store.time(), store.layout(), self.rng.bits());
+        let cursor = self.cursors.entry(limit).or_default();
         for _ in 0..SLOTS {
             let has_bytes = sample.bytes / SAMPLES_PER_VICTIM as u64 >= wanted;
             if has_bytes && sample.keys >= SAMPLES_MIN
@@ -172,8 +234,8 @@ impl Evictor {
             {
                 return sample;
             }
-            let slot = self.cursor;
-            self.cursor = (slot + 1) % SLOTS;
+            let slot = *cursor;
+            *cursor = (slot + 1) % SLOTS;
             if layout.as_ref().is_some_and(|layout| !layout.serves(slot)) {
                 continue;
             }
@@ -190,6 +252,42 @@ impl Evictor {
         }
         Sample { is_complete: true, ..sample }
     }
+}
+
+/// The size of some data, and the mark below its limit to which eviction brings it.
+struct Fill {
+    data: u64,
+    mark: u64,
+    headroom: u64,
+}
+
+impl Fill {
+    /// The bytes to evict, if the data is above the mark.
+    fn wanted(&self) -> Option<u64> {
+        (self.data > self.mark)
+            .then(|| self.data - self.mark + (self.headroom / 4).min(SURPLUS_MAX))
+    }
+
+    /// The pause if nothing is to be evicted.
+    fn sleep(&self, is_idle: bool) -> BackgroundStep {
+        BackgroundStep::Sleep(if is_idle || self.data < self.mark / 2 { IDLE } else { INTERVAL })
+    }
+}
+
+fn headroom_below(limit: u64) -> u64 {
+    (limit / HEADROOM_PART).min(HEADROOM_MAX)
+}
+
+/// The proposal of the command that evicts these victims, or a short pause if there are none.
+fn propose<'a>(
+    victims: &'a [Candidate],
+    command: impl FnOnce(Vec<(&'a [u8], Version)>) -> Command<'a>,
+) -> BackgroundStep {
+    if victims.is_empty() {
+        return BackgroundStep::Sleep(INTERVAL);
+    }
+    let victims = victims.iter().map(|victim| (&victim.key[..], victim.version)).collect();
+    BackgroundStep::Ask(command(victims).to_vec().into())
 }
 
 /// The rank of a record in an eviction order. The lowest goes first.

@@ -283,10 +283,11 @@ impl Coalescer {
         self.waiting.get(&ticket).map_or(0, |waiting| waiting.requesters.len())
     }
 
-    /// Notes whether every batch needs boundaries. A log refuses single commands only if the
-    /// cluster has several groups.
+    /// Notes whether every batch needs boundaries. With several groups or with quotas, the log
+    /// sends back the commands of single clients, and the other clients must not wait with them.
     pub fn set_cluster(&mut self, store: &Store, level: Level) {
-        self.has_boundaries = store.has_groups() && level.rules().has_transactions;
+        self.has_boundaries =
+            store.has_groups() && level.rules().has_transactions || store.has_quotas();
     }
 
     /// Adds a client's request.

@@ -58,6 +58,7 @@ mod checks;
 mod input;
 mod lookahead;
 mod parked;
+mod quotas;
 mod replies;
 mod requests;
 mod runs;

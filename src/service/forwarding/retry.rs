@@ -53,6 +53,9 @@ pub fn policy(reason: StopReason) -> RetryPolicy {
         StopReason::Changed | StopReason::Overtaken => row(RetryTrigger::Rival, Rejected::Locked),
         StopReason::Stuck => row(RetryTrigger::Backoff, Rejected::Locked),
         StopReason::AwaitsEviction => row(RetryTrigger::Eviction, Rejected::OutOfMemory),
+        StopReason::AwaitsQuota(database) => {
+            row(RetryTrigger::Eviction, Rejected::OverQuota(database))
+        }
         StopReason::NoMemory => row(RetryTrigger::Memory, Rejected::Busy),
         StopReason::BudgetSpent => row(RetryTrigger::Backoff, Rejected::Busy),
         StopReason::PredecessorIncomplete => row(RetryTrigger::Backoff, Rejected::Busy),

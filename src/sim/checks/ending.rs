@@ -18,6 +18,7 @@ use super::kept_flushes::undo_a_flush;
 use super::long_requests::take_turns_for_long_requests;
 use super::lost_values::lose_every_copy;
 use super::minority::serve_beside_drawn_trouble;
+use super::quotas::fill_quota;
 use super::roles::serve_in_other_roles;
 use super::slowness::endure_drawn_slowness;
 use super::stuck_logs::read_while_logs_are_stuck;
@@ -54,6 +55,7 @@ pub fn live(stage: &mut impl Stage, options: &Options) -> Report {
         serve_waiting_clients(stage);
         share_jobs(stage);
         look_at_queues(stage);
+        fill_quota(stage);
         fill_cache(stage);
         work_beside_a_dead_member(stage);
         serve_in_other_roles(stage);

@@ -15,6 +15,7 @@ mod kept_flushes;
 mod long_requests;
 mod lost_values;
 pub mod minority;
+mod quotas;
 mod roles;
 pub mod slowness;
 mod stuck_logs;

@@ -88,7 +88,7 @@ impl Bounds {
     pub fn disk_max(&self, node: &SimNode, plan: &Plan, snapshot_bytes: u64, is_calm: bool) -> u64 {
         let settings = &plan.settings;
         // Old snapshots stay while the log's sync stalls, and a small, busy cache takes many.
-        let takes_many = plan.has(Feature::Eviction) || plan.has(Feature::Tiering);
+        let takes_many = plan.evicts() || plan.has(Feature::Tiering);
         let stalled = if takes_many { self.waiting_snapshots_max } else { 0 };
         let snapshots = snapshot_bytes * (8 + stalled) + node.spilled_bytes;
         // A segment grows to hold an upload.
@@ -122,8 +122,7 @@ impl Bounds {
         // Below the bound one more request is taken, however long it is. A claim always is.
         let (requests, bytes) = queues.pending;
         // So is an eviction, beside any others.
-        let pending_max =
-            settings.pending_bytes_max + if plan.has(Feature::Eviction) { ITEM_BYTES } else { 0 };
+        let pending_max = settings.pending_bytes_max + if plan.evicts() { ITEM_BYTES } else { 0 };
         // So is one more append, whose last entry may merge a whole backlog of eventual writes.
         let append_max = plan.append_bytes_max + self.entry_bytes_max;
         let unwritten_max = settings.unwritten_bytes_max + append_max.max(self.stored_append_max);

@@ -384,8 +384,7 @@ impl EventualWrites {
                     if let Some(acked) = self.acked.get_mut(write.key()) {
                         acked.retain(|version| *version != write.version());
                     }
-                } else if plan.has(Feature::Eviction) && CACHES.contains(&Database::of(write.key()))
-                {
+                } else if plan.evicts() && CACHES.contains(&Database::of(write.key())) {
                     // A cache may drop a write, as it may evict its key.
                 } else {
                     let how = format!("{write:?} at {}, floor {current:?}", entry.index);

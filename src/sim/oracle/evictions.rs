@@ -14,6 +14,8 @@ use crate::state::node::SimNode;
 /// The databases that may evict.
 pub const CACHES: [Database; 2] = [Database(9), Database(10)];
 
+type Victims<'a> = Vec<(&'a [u8], Version)>;
+
 /// The writes to the keys of caches.
 ///
 /// Invariant: the versions of a key rise with the index, also across its evictions.
@@ -40,8 +42,11 @@ impl CacheHistory {
             let key = &change.key;
             let how = || format!("{node}: {:?} at {index}", change.key);
             if change.event == Event::Evicted {
-                coverage.exercise(Feature::Eviction);
-                if !allowed.contains(key) {
+                let at_quota = eviction_in(entry).and_then(|(database, _)| database);
+                coverage.exercise(at_quota.map_or(Feature::Eviction, |_| Feature::Quotas));
+                if at_quota.is_some_and(|database| database != Database::of(key)) {
+                    broken = Some(("a database at its quota evicts only its own keys", how()));
+                } else if !allowed.contains(key) {
                     broken = Some(("only an unchanged key of a cache is evicted", how()));
                 }
             } else if change.value.is_some() && CACHES.contains(&Database::of(key)) {
@@ -58,15 +63,20 @@ impl CacheHistory {
     }
 }
 
+/// The victims that an entry names, after the database if they are evicted at its quota.
+fn eviction_in(entry: &Entry) -> Option<(Option<Database>, Victims<'_>)> {
+    let Payload::Batch { proposal, .. } = &entry.payload else { return None };
+    match Command::decode_all(&proposal.commands).next()?.ok()? {
+        Command::Evict(evict) => Some((None, evict.victims)),
+        Command::EvictAtQuota(evict) => Some((Some(evict.database), evict.victims)),
+        _ => None,
+    }
+}
+
 /// The keys that an entry may evict at a node: those that it names, that were not written
 /// since, that are not locked, and that their policies allow.
 pub fn allowed_victims(store: &Store, entry: &Entry) -> Vec<Key> {
-    let Payload::Batch { proposal, .. } = &entry.payload else {
-        return Vec::new();
-    };
-    let Some(Ok(Command::Evict(evict))) = Command::decode_all(&proposal.commands).next() else {
-        return Vec::new();
-    };
+    let Some((_, victims)) = eviction_in(entry) else { return Vec::new() };
     let is_allowed = |key: &[u8]| {
         let database = Database::of(key);
         let times = store.read(&Command::Ttl(Ttl { key }));
@@ -76,6 +86,6 @@ pub fn allowed_victims(store: &Store, entry: &Entry) -> Vec<Key> {
             && !store.groups.locks.is_locked(key)
             && (policy.starts_with("allkeys-") || policy.starts_with("volatile-") && has_expiry)
     };
-    let unchanged = evict.victims.iter().filter(|(key, version)| store.version(key) == *version);
+    let unchanged = victims.iter().filter(|(key, version)| store.version(key) == *version);
     unchanged.filter(|(key, _)| is_allowed(key)).map(|(key, _)| Key::from(*key)).collect()
 }

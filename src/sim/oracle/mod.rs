@@ -14,6 +14,7 @@ pub mod eventual;
 pub mod evictions;
 pub mod log;
 pub mod overlap;
+pub mod quotas;
 pub mod replica;
 pub mod requests;
 pub mod roles;

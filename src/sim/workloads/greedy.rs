@@ -2,6 +2,7 @@
 //! much of the time, and the other clients meet OOM before the log and where writes are applied.
 //!
 //! With eviction it fills two caches with strong and eventual writes, and changes their policies.
+//! With quotas it also changes those, and writes to both caches at once.
 //! With value files it edits, copies and renames collections of several pages, so that snapshots
 //! share blocks and collect their garbage. Around an upgrade it keeps values that the next feature
 //! level counts lower.
@@ -11,10 +12,10 @@ use std::sync::Arc;
 use nodesync_base::clock::Now;
 use nodesync_base::types::libraries::LibraryEffects;
 use nodesync_base::types::{
-    Entry, EvictionPolicy, Expiry, Level, Metadata, Payload, UnixTime, Version, Write,
+    Database, Entry, EvictionPolicy, Expiry, Level, Metadata, Payload, UnixTime, Version, Write,
 };
 use nodesync_commands::{
-    Command, Del, Exec, Get, Move, Scripted, Set, SetEvictionPolicy, SetRange, When,
+    Command, Del, Exec, Get, Move, Scripted, Set, SetEvictionPolicy, SetQuotas, SetRange, When,
 };
 use nodesync_service::{ReplyTo, Request};
 use nodesync_store::Store;
@@ -50,6 +51,9 @@ const CACHE_KEYS: u64 = 24;
 
 /// The greatest length of a strong write's value, and of an eventual one's.
 const VALUE_LENS: [u64; 2] = [3_500, 600];
+
+/// The least and the greatest quota of a cache.
+const QUOTAS: [u64; 2] = [5_000, 25_000];
 
 /// The edits of one request.
 const EDITS: usize = 4;
@@ -95,13 +99,16 @@ impl GreedyClient {
         if cluster.group().is_some() && Arc::strong_count(&self.inbox) > UNANSWERED_MAX {
             return None;
         }
+        let has_quotas = cluster.plan().has(Feature::Quotas) && level.rules().has_quotas;
         let heavy = heavy_transaction(cluster, level, self.tags);
         let edits = heavy.or_else(|| self.edit_large_values(cluster, level));
         if let Some(commands) = edits.or_else(|| self.edit_discounted_values(cluster)) {
             Some(Request::Write(commands.into()))
         } else if cluster.plan().has(Feature::Maxmemory) && cluster.rng().chance(1, 3) {
             Some(Request::Write(self.commands(cluster, store).into()))
-        } else if cluster.plan().has(Feature::Eviction) {
+        } else if has_quotas && let Some(commands) = self.quota_commands(cluster, store) {
+            Some(Request::Write(commands.into()))
+        } else if has_quotas || cluster.plan().has(Feature::Eviction) {
             Some(self.cache_request(cluster, store, clock))
         } else {
             None
@@ -174,6 +181,32 @@ impl GreedyClient {
         let (prefix, mut commands) = (["greedy-long", self.tags[0]].concat(), Vec::new());
         encode(&edit_long_members(cluster.rng(), &prefix), &mut commands);
         Some(commands)
+    }
+
+    /// Now and then, new quotas, or writes that reach from one cache into the other: by themselves,
+    /// in a transaction, or as the effects of a script.
+    fn quota_commands(&self, cluster: &mut impl Cluster, store: &Store) -> Option<Vec<u8>> {
+        let kind = cluster.rng().below(32);
+        if kind == 0 || !store.quotas().has_any() {
+            return Some(quota_change(cluster));
+        }
+        let from = &self.cache_key(cluster);
+        let (cache, name) = Database::split(from);
+        let to = &CACHES[usize::from(cache == CACHES[0])].qualify(name);
+        let offset = cluster.rng().below(QUOTAS[0] * 2) as u32;
+        let long = SetRange { key: from, offset, value: b"x", len_max: u32::MAX };
+        let moved = Move { from, to, replace: true, copy: cluster.rng().chance(1, 2) };
+        let commands = &[Command::from(long).to_vec(), Command::Move(moved).to_vec()].concat();
+        Some(match kind {
+            1..5 => commands.clone(),
+            5..7 if cluster.group().is_none() => {
+                let effects = Scripted::Effects { watched: Vec::new(), commands, libraries: None };
+                Command::Scripted(effects).to_vec()
+            }
+            5..9 => Command::Exec(Exec { watched: Vec::new(), commands }).to_vec(),
+            9..11 => Command::Del(Del { keys: vec![from], by: None }).to_vec(),
+            _ => return None,
+        })
     }
 
     /// The next request of the greedy client at a node, after a read.
@@ -255,6 +288,16 @@ fn marks(tag: &str) -> [Vec<u8>; 2] {
 fn cache_value(cluster: &mut impl Cluster, len_max: u64) -> Vec<u8> {
     let len = (len_max / 4 + cluster.rng().below(len_max * 3 / 4)) as usize;
     format!("{:-<len$}", cluster.moment()).into_bytes()
+}
+
+/// The encoded command that gives the first cache a quota, and perhaps the second one. All other
+/// databases may get a quota that they never reach, so that the log judges the writes of all clients.
+fn quota_change(cluster: &mut impl Cluster) -> Vec<u8> {
+    let rng = cluster.rng();
+    let [first, second] = [(); 2].map(|()| QUOTAS[0] + rng.below(QUOTAS[1] - QUOTAS[0]));
+    let (second, others) = (second * rng.below(2), (64 << 20) * rng.below(2));
+    let text = format!("{others},{}:{first},{}:{second}", CACHES[0], CACHES[1]);
+    Command::from(SetQuotas { change: text.parse().expect("these are sizes") }).to_vec()
 }
 
 /// The encoded command that gives each cache any policy.

@@ -120,12 +120,21 @@ impl Accounting {
 
     /// The totals of the records of one database. Their versions and time mean nothing.
     pub fn totals_of(&self, database: Database) -> Totals {
+        let mut totals = self.sizes_of(database);
+        if database == Database::ZERO {
+            totals.add_digest(self.parts.floors_digest().wrapping_neg());
+        }
+        totals
+    }
+
+    /// Like [`Accounting::totals_of`], but the digest means nothing either.
+    #[inline]
+    pub fn sizes_of(&self, database: Database) -> Totals {
         if database != Database::ZERO {
             return self.parts.totals.get(&database).copied().unwrap_or_default();
         }
         let mut rest = self.totals;
         self.parts.totals.values().for_each(|other| rest.subtract(other));
-        rest.add_digest(self.parts.floors_digest().wrapping_neg());
         rest
     }
 

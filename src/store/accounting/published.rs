@@ -3,7 +3,9 @@
 use std::sync::atomic::Ordering::{Acquire, Relaxed, Release};
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64};
 
-use nodesync_base::types::{Database, Discount, Index, Level, Rules, UnixTime, Version};
+use nodesync_base::types::{
+    Database, Discount, Index, Level, Record, Rules, SharedQuotas, UnixTime, Version,
+};
 
 use super::keyspace::Accounting;
 use super::residency::PublishedResidency;
@@ -26,6 +28,8 @@ pub struct Published {
     field_discount: AtomicU64,
     member_discount: AtomicU64,
     databases: Box<[PublishedDatabase]>,
+    /// It has the bytes of each database beside its quota, where connections can read both.
+    quotas: SharedQuotas,
     tombstone_bytes: AtomicU64,
     is_purge_unfinished: AtomicBool,
     huge_copy_bytes: AtomicU64,
@@ -72,7 +76,14 @@ impl AtomicStats {
 
 impl Default for Published {
     fn default() -> Published {
+        Published::new(SharedQuotas::default())
+    }
+}
+
+impl Published {
+    pub(crate) fn new(quotas: SharedQuotas) -> Published {
         Published {
+            quotas,
             applied: AtomicU64::new(0),
             begun: AtomicU64::new(0),
             latest: AtomicU64::new(0),
@@ -88,9 +99,7 @@ impl Default for Published {
             residency: PublishedResidency::default(),
         }
     }
-}
 
-impl Published {
     #[inline]
     pub(crate) fn applied(&self) -> Index {
         // Pairs with the release in `end_entry`.
@@ -190,9 +199,24 @@ impl Published {
 
     /// Publishes the size of each database.
     pub(crate) fn set_sizes(&self, accounting: &Accounting) {
+        let level = Level(self.level.load(Relaxed));
         for database in accounting.databases() {
-            self.database(database).stats.store(accounting.totals_of(database).stats);
+            let sizes = accounting.sizes_of(database);
+            self.database(database).stats.store(sizes.stats);
+            self.quotas.set_bytes(database, sizes.bytes_at(level));
         }
+    }
+
+    /// Counts an eventual write that enters an overlay. Its slot must still be locked.
+    #[inline]
+    pub(crate) fn add_undrained(&self, write: &Record) {
+        self.quotas.add_undrained(Database::of(write.key()), undrained_bytes(write));
+    }
+
+    /// Counts an eventual write that has left its overlay.
+    #[inline]
+    pub(crate) fn subtract_undrained(&self, write: &Record) {
+        self.quotas.subtract_undrained(Database::of(write.key()), undrained_bytes(write));
     }
 
     /// Publishes where the values live, after a change between entries.
@@ -204,9 +228,9 @@ impl Published {
     #[inline]
     pub(crate) fn end_entry(&self, accounting: &Accounting, index: Index, level: Level) {
         self.residency.update(&accounting.residency, accounting.totals.stats.memory());
+        self.level.store(level.0, Relaxed);
         self.set_sizes(accounting);
         self.stats.store(accounting.totals.stats);
-        self.level.store(level.0, Relaxed);
         self.field_discount.store(accounting.totals.weight_discount.long_fields, Relaxed);
         self.member_discount.store(accounting.totals.weight_discount.long_members, Relaxed);
         self.tombstone_bytes.store(accounting.tombstones.bytes(), Relaxed);
@@ -218,10 +242,14 @@ impl Published {
     }
 }
 
+/// About the bytes that an eventual write will add to its database.
+#[inline]
+fn undrained_bytes(write: &Record) -> u64 {
+    (write.key().len() + write.value_weight()) as u64 + Record::OVERHEAD_BYTES
+}
+
 #[cfg(test)]
 mod tests {
-    use nodesync_base::types::Record;
-
     use super::*;
 
     #[test]

@@ -100,6 +100,12 @@ impl Totals {
         self.weight_discount.at(level.rules())
     }
 
+    /// The size that the memory limit and a quota bound at this feature level.
+    #[inline]
+    pub fn bytes_at(&self, level: Level) -> u64 {
+        self.stats.memory() - self.discount_at(level)
+    }
+
     /// Removes all records; writes to their keys up to `floor` are too late from now on.
     pub fn clear(&mut self, floor: Version) {
         *self = Totals { floor, latest: self.latest, time: self.time, ..Totals::default() };

@@ -35,22 +35,23 @@ use nodesync_commands::{Command, CostFlags, Estimate, Sizes};
 use super::capacity::Capacity;
 use super::dry_run::dry_run;
 use super::entry_limits::EntryLimits;
-use super::keep_ahead::keep_ahead;
+use super::keep_ahead::as_applied;
 use super::keyspace::BatchKeyspace;
 use super::linked_keys::may_recompute_long;
 use super::load_limit::LoadBytes;
 use super::queue_bound::queue_bound;
+use super::quota::QuotaRefusal;
 use super::work_budget::WorkBudget;
 
 /// The most growth for each byte of a command that does not amplify. An HSET of 20 bytes may make a
 /// small hash of 64 kB a large one.
-const GROWTH_PER_BYTE: u64 = 2 << 10;
+pub(super) const GROWTH_PER_BYTE: u64 = 2 << 10;
 
 /// A JSON path does at least this much work for each byte of its working memory.
 const WORK_PER_WORKING_BYTE: u64 = 8;
 
 /// Effects reserve their estimated growth if it exceeds their length by no more than this.
-const ESTIMATE_SLACK_BYTES: u64 = 4 << 10;
+pub(super) const ESTIMATE_SLACK_BYTES: u64 = 4 << 10;
 
 /// The figures that admission needs, and that some writes ask for while they run.
 impl BatchKeyspace<'_> {
@@ -58,7 +59,7 @@ impl BatchKeyspace<'_> {
     fn stored(&self) -> u64 {
         let totals = &self.accounting.totals;
         if self.level.rules().has_deletion_history {
-            totals.stats.memory() - totals.discount_at(self.level)
+            totals.bytes_at(self.level)
         } else {
             totals.stats.memory_with_tombstones()
         }
@@ -116,6 +117,8 @@ pub(crate) enum Refusal {
     OutOfMemory,
     /// It needs only an entry that has loaded less.
     EntryIsFull,
+    /// It would pass the quota of a database.
+    Quota(QuotaRefusal),
 }
 
 /// Whether a write stays within the hard limit, as far as its kind tells.
@@ -237,11 +240,7 @@ impl<'b> WriteAdmission<'b> {
 
     /// Decodes effects as they would be applied now.
     fn as_applied<'c>(self, effects: &'c [u8]) -> impl Iterator<Item = Command<'c>> {
-        let now = self.keys.accounting.time();
-        Command::decode_all(effects).map_while(Result::ok).map(move |mut command| {
-            keep_ahead(&mut command, now);
-            command
-        })
+        as_applied(effects, self.keys.accounting.time())
     }
 
     /// `decoded` are the `commands` as they would be applied.

@@ -5,7 +5,7 @@ use std::time::Duration;
 use nodesync_base::allocations;
 use nodesync_base::codec::Malformed;
 use nodesync_base::types::{
-    Failure, Outcome, ReplyBudget, RequestId, RuleError, StopReason, is_user_name,
+    Failure, Outcome, Rejected, ReplyBudget, RequestId, RuleError, StopReason, is_user_name,
 };
 use nodesync_commands::{ChangeUser, Command, Foreign, LoadUsers, Records, Scripted};
 
@@ -14,7 +14,8 @@ use super::allocation_check::admit_command;
 use super::entry_limits::EntryLimits;
 use super::keyspace::BatchKeyspace;
 use super::purpose::{Origin, Purpose};
-use super::settings::{declare_policy, declare_setting, set_policy};
+use super::quota::QuotaRefusal;
+use super::settings::{declare_policy, declare_setting, set_policy, set_quotas};
 use crate::Store;
 use crate::accounting::keyspace::Accounting;
 use crate::metadata::SharedMetadata;
@@ -194,12 +195,13 @@ impl<'a> Batch<'a> {
     /// Checks that a single write may run.
     #[inline]
     pub fn admit(&mut self, command: &Command<'_>) -> Result<(), Refusal> {
-        match self.admission().check(command)? {
-            Fit::Certain => Ok(()),
-            Fit::Unknown => {
-                self.keys.free_garbage_if_short();
-                self.admission().measure(command)
-            }
+        if self.admission().check(command)? == Fit::Unknown {
+            self.keys.free_garbage_if_short();
+            self.admission().measure(command)?;
+        }
+        match self.keys.quotas() {
+            Some(quotas) => quotas.admit(command, self.commands.len()).map_err(Refusal::Quota),
+            None => Ok(()),
         }
     }
 
@@ -213,6 +215,12 @@ impl<'a> Batch<'a> {
                 self.send_back(command, StopReason::AwaitsEviction)
             }
             Refusal::OutOfMemory => self.keys.capacity().oom_outcome(),
+            Refusal::Quota(QuotaRefusal::AwaitsEviction(database)) => {
+                self.send_back(command, StopReason::AwaitsQuota(database))
+            }
+            Refusal::Quota(QuotaRefusal::OverQuota(database)) => {
+                Rejected::OverQuota(database).into()
+            }
         }
     }
 
@@ -262,6 +270,8 @@ impl<'a> Batch<'a> {
             Command::DeleteExpired(sweep) => self.keys.sweep(&sweep.keys),
             Command::Evict(evict) => self.keys.evict(evict),
             Command::SetEvictionPolicy(set) => set_policy(&self.store.metadata, set),
+            Command::EvictAtQuota(evict) => self.keys.evict_at_quota(evict),
+            Command::SetQuotas(set) => set_quotas(&self.store.metadata, set),
             Command::DeclarePolicy(it) => declare_policy(&self.store.metadata, it),
             Command::DeclareSetting(it) => declare_setting(&self.store.metadata, &it.declared),
             Command::ChangeCatalog(it) => self.keys.catalog().change(it),

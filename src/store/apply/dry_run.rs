@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use nodesync_base::allocations;
-use nodesync_base::types::{Failure, Outcome};
+use nodesync_base::types::{Database, Failure, Outcome};
 use nodesync_commands::{
     Command, Estimate, Headroom, Move, SMALL_LEN_MAX, Scope, Scripted, Size, Sizes,
 };
@@ -14,6 +14,7 @@ use super::entry_limits::EntryLimits;
 use super::keyspace::BatchKeyspace;
 use super::purpose::{Origin, Purpose};
 use super::work_budget::WorkBudget;
+use crate::accounting::keyspace::Accounting;
 
 /// Runs the writes among `commands` on a stage and an account of their own. Returns their growth,
 /// unless one has passed the hard limit, or (with `has_budget`) the budget of work.
@@ -22,25 +23,45 @@ pub(super) fn dry_run<'c>(
     commands: impl Iterator<Item = Command<'c>>,
     has_budget: bool,
 ) -> Result<u64, Failure> {
-    allocations::temporarily(|| run_on_own_stage(real, commands, has_budget))
+    allocations::temporarily(|| {
+        let mut accounting = real.accounting.for_dry_run();
+        run_on_own_stage(real, &mut accounting, commands, has_budget, u64::MAX)
+    })
+}
+
+/// A [`dry_run`] that also fails once the data has grown by more than `growth_max`. Returns the
+/// size of each of these databases after the commands.
+pub(super) fn dry_run_within<'c>(
+    real: &BatchKeyspace<'_>,
+    commands: impl Iterator<Item = Command<'c>>,
+    growth_max: u64,
+    databases: impl Iterator<Item = Database>,
+) -> Result<Vec<(Database, u64)>, Failure> {
+    allocations::temporarily(|| {
+        let mut accounting = real.accounting.for_dry_run();
+        run_on_own_stage(real, &mut accounting, commands, false, growth_max)?;
+        Ok(databases.map(|it| (it, accounting.sizes_of(it).bytes_at(real.level))).collect())
+    })
 }
 
 fn run_on_own_stage<'c>(
     real: &BatchKeyspace<'_>,
+    accounting: &mut Accounting,
     commands: impl Iterator<Item = Command<'c>>,
     has_budget: bool,
+    growth_max: u64,
 ) -> Result<u64, Failure> {
-    let mut accounting = real.accounting.for_dry_run();
     let mut copies = CopyAccount::default();
-    let mut keys = BatchKeyspace::new(real.store, &mut accounting, Purpose::DryRun);
+    let mut keys = BatchKeyspace::new(real.store, accounting, Purpose::DryRun);
     // Only a rehearsal has a stage here.
     keys.stage = Some(real.stage.clone().unwrap_or_default());
     keys.throttle = real.throttle;
     keys.level = real.level;
     keys.copies = Some(&mut copies);
     // Above the limit, a script that deletes a job may still add less than it has freed.
-    let mut limit = real.used() + real.capacity().free();
-    let above_limit = real.capacity().peak_max() - real.capacity().free();
+    let free = real.capacity().free().min(growth_max);
+    let mut limit = real.used() + free;
+    let above_limit = real.capacity().peak_max() - free;
     let copies_min = real.capacity().copies_min();
     let mut staged = Staged::default();
     let mut budget = WorkBudget::default();

@@ -58,6 +58,11 @@ impl Batch<'_> {
                 if !obviously_fits && !admission.admits_effects(commands, allows_oom) {
                     return Ok(admission.effects_refusal(commands));
                 }
+                if let Some(quotas) = self.keys.quotas()
+                    && let Err(refusal) = quotas.admit_effects(commands, allows_oom)
+                {
+                    return Ok(refusal.outcome_or(Outcome::AWAITS_EVICTION));
+                }
                 let write_keys = |batch: &mut Self| batch.run_effects(commands, short);
                 match libraries.as_ref().filter(|it| !it.changes.is_empty()) {
                     // Locked until the keys have changed too: no function sees half of the entry.

@@ -12,3 +12,11 @@ pub(crate) fn keep_ahead(command: &mut Command<'_>, now: UnixTime) {
         }
     });
 }
+
+/// Decodes the effects of scripts as an entry of the time `now` would apply them.
+pub(crate) fn as_applied(effects: &[u8], now: UnixTime) -> impl Iterator<Item = Command<'_>> {
+    Command::decode_all(effects).map_while(Result::ok).map(move |mut command| {
+        keep_ahead(&mut command, now);
+        command
+    })
+}

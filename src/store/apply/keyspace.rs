@@ -485,7 +485,7 @@ impl<'a> BatchKeyspace<'a> {
     #[inline]
     pub fn supersede(&mut self, eventual: Option<Record>, is_deletion: bool) {
         let Some(eventual) = eventual else { return };
-        self.store.slot_writer().count_forgotten(1);
+        self.store.slot_writer().count_forgotten(std::slice::from_ref(&eventual));
         if let Some(changes) = self.purpose.changes_mut().filter(|_| is_deletion) {
             changes.hide(&eventual);
         }

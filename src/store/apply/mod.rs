@@ -14,6 +14,7 @@
 //! | 1 | `effects`, `keep_ahead`, `install` | the writes of scripts |
 //! | 1 | `follow`, `scratch` | REPLICAOF, and commands on records that are in no store |
 //! | 2 | `admission`, `capacity`, `entry_limits` | the limits that refuse a write on all replicas |
+//! | 2 | `quota` | the same for single databases |
 //! | 2 | `dry_run`, `queue_bound`, `load_limit`, `work_budget`, `sizes` | the measures for those |
 //! | 3 | `keyspace`, `collections`, `fields` | the changes that commands make to records |
 //! | 3 | `linked_keys`, `series_appends`, `swap` | commands that write many keys |
@@ -44,6 +45,7 @@ pub mod merge;
 mod page_copies;
 pub mod purpose;
 mod queue_bound;
+pub mod quota;
 mod replies;
 pub mod scratch;
 mod series_appends;

@@ -4,9 +4,10 @@ use std::sync::Arc;
 
 use nodesync_base::codec::ByteForm;
 use nodesync_base::types::{
-    ClusterSetting, Encryption, EvictionPolicies, Metadata, Outcome, SettingDeclaration, Verdict,
+    ClusterSetting, Encryption, EvictionPolicies, Metadata, Outcome, Quotas, SettingDeclaration,
+    Verdict,
 };
-use nodesync_commands::{DeclarePolicy, SetEvictionPolicy};
+use nodesync_commands::{DeclarePolicy, SetEvictionPolicy, SetQuotas};
 
 use crate::metadata::SharedMetadata;
 
@@ -20,6 +21,12 @@ pub(super) fn set_policy(metadata: &SharedMetadata, set: &SetEvictionPolicy) -> 
     Outcome::Done
 }
 
+/// Changes the quotas.
+pub(super) fn set_quotas(metadata: &SharedMetadata, set: &SetQuotas) -> Outcome {
+    metadata.quotas.change(|quotas| quotas.change(&set.change));
+    Outcome::Done
+}
+
 /// Records the value with which a node has started, and applies it if its verdict says so.
 #[cold]
 pub(super) fn declare_setting(metadata: &SharedMetadata, declared: &SettingDeclaration) -> Outcome {
@@ -30,6 +37,7 @@ pub(super) fn declare_setting(metadata: &SharedMetadata, declared: &SettingDecla
         let verdict = all.declare(declared);
         match declared.setting {
             ClusterSetting::EvictionPolicy => load_policies(metadata, value, verdict),
+            ClusterSetting::Quota => load_quotas(metadata, value, verdict),
             ClusterSetting::EncryptTo => load_encryption(metadata, value, verdict),
             ClusterSetting::Password => {
                 let given = value.try_into().ok();
@@ -52,6 +60,19 @@ fn load_policies(metadata: &SharedMetadata, value: &[u8], verdict: Verdict) -> b
         Verdict::Noted | Verdict::Initial | Verdict::Restored | Verdict::Outdated => None,
     };
     policies.map(|it| metadata.policies.set(Arc::new(it))).is_some()
+}
+
+/// Returns true if it has replaced the quotas.
+fn load_quotas(metadata: &SharedMetadata, value: &[u8], verdict: Verdict) -> bool {
+    let quotas = match verdict {
+        Verdict::Edit => Quotas::from_bytes(value).ok(),
+        Verdict::Withdrawn => Some(Quotas::of(None)),
+        // A node's first file may be older than a CONFIG SET, or than the restored backup.
+        Verdict::Noted | Verdict::Initial | Verdict::Restored | Verdict::Outdated => {
+            Quotas::from_bytes(value).ok().filter(|_| metadata.quotas.get().is_default())
+        }
+    };
+    quotas.map(|it| metadata.quotas.set(Arc::new(it))).is_some()
 }
 
 /// Returns true if it has replaced the public keys.

@@ -43,6 +43,9 @@ impl BatchKeyspace<'_> {
         if !may_swap(sizes) {
             return Outcome::Failed(Failure::TooLargeToSwap);
         }
+        if let Some(Err(refusal)) = self.quotas().map(|it| it.admit_swap(one, other)) {
+            return refusal.into();
+        }
         self.store.counters.count_work(keys * KEY_WORK + bytes);
         allocations::admit(keys * LIST_BYTES_PER_KEY);
         // A key whose deadline has passed stays behind, and the sweeper removes it.

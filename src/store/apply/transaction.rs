@@ -37,7 +37,7 @@ impl Batch<'_> {
             Some(true) if self.has_compacted_its_share() && command.cost_flags().recomputes => {
                 self.send_back(command, StopReason::BudgetSpent)
             }
-            Some(true) => match self.transaction(exec.commands)? {
+            Some(true) => match self.transaction(command, exec.commands)? {
                 // Its dry run has done more work than the share of an entry.
                 refusal @ Outcome::Failed(Failure::TooMuchWork)
                     if command.cost_flags().recomputes =>
@@ -53,8 +53,8 @@ impl Batch<'_> {
         })
     }
 
-    /// Runs the commands of a transaction atomically for every reader.
-    fn transaction(&mut self, commands: &[u8]) -> Result<Outcome, Malformed> {
+    /// Runs the commands of the transaction `exec` atomically for every reader.
+    fn transaction(&mut self, exec: &Command<'_>, commands: &[u8]) -> Result<Outcome, Malformed> {
         if self.keys.level.rules().has_drained_groups
             && let Some(refusal) = self.store.metadata.flush_refusal(self.store.layout(), commands)
         {
@@ -64,6 +64,9 @@ impl Batch<'_> {
         let has_budget = self.keys.level.rules().has_work_budgets;
         if let Err(failure) = self.admission().admit_transaction(commands, has_budget) {
             return Ok(Outcome::Failed(failure));
+        }
+        if let Some(Err(refusal)) = self.keys.quotas().map(|it| it.admit_transaction(commands)) {
+            return Ok(self.refuse(exec, Refusal::Quota(refusal)));
         }
         // Earlier commands of the entry have left their work here.
         self.keys.work.set(0);

@@ -13,7 +13,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use bytes::Bytes;
 use nodesync_base::codec::{ByteForm, Malformed, Reader, byte_form};
 use nodesync_base::types::groups::{ForeignId, Participant, SlotRange, TransactionId};
-use nodesync_base::types::{GroupId, Key, Record, UnixTime, Version};
+use nodesync_base::types::{Database, GroupId, Key, Record, UnixTime, Version};
 use nodesync_commands::{Command, Exec};
 use parking_lot::RwLock;
 
@@ -41,6 +41,8 @@ pub struct Locks {
     reservations: BTreeMap<TransactionId, u64>,
     /// Their sum.
     reserved: u64,
+    /// Follows from `holders`: the sum of [`Prepared::quota_growth`].
+    reserved_by_database: BTreeMap<Database, u64>,
     pub(super) staged: StagedValues,
     /// Follows from `holders`. No decision depends on the order of its keys.
     queues: HashMap<Key, Vec<TransactionId>>,
@@ -75,6 +77,8 @@ pub(super) struct Prepared {
     pub is_fenced: bool,
     /// The keys whose results depend on a damaged value (`stalled.rs`). Sorted.
     pub lost_keys: Vec<Key>,
+    /// The bytes that its writes will add to the databases that have quotas.
+    pub quota_growth: BTreeMap<Database, u64>,
 }
 
 /// A transaction that holds locks or waits for them, as recovery and operators see it.
@@ -100,6 +104,8 @@ impl Prepared {
     const IS_FENCED: u8 = 1;
     /// A program below feature level 9 reads the flags as a boolean.
     const HAS_LOST_KEYS: u8 = 2;
+    /// Only a state with quotas has this flag, and the version of its snapshot says so.
+    const HAS_QUOTA_GROWTH: u8 = 4;
 
     /// These keys, and all that its writes connect with them.
     pub fn connected_keys<'k>(&'k self, mut keys: BTreeSet<&'k [u8]>) -> BTreeSet<&'k [u8]> {
@@ -133,25 +139,33 @@ impl ByteForm for Prepared {
         self.peers.put(out);
         ByteForm::put(&self.effects, out);
         (self.version, self.time).put(out);
-        let flags = if self.is_fenced { Prepared::IS_FENCED } else { 0 };
-        if self.lost_keys.is_empty() {
-            out.push(flags);
-        } else {
-            out.push(flags | Prepared::HAS_LOST_KEYS);
+        let flag = |is_set: bool, bit: u8| if is_set { bit } else { 0 };
+        out.push(
+            flag(self.is_fenced, Prepared::IS_FENCED)
+                | flag(!self.lost_keys.is_empty(), Prepared::HAS_LOST_KEYS)
+                | flag(!self.quota_growth.is_empty(), Prepared::HAS_QUOTA_GROWTH),
+        );
+        if !self.lost_keys.is_empty() {
             self.lost_keys.put(out);
+        }
+        if !self.quota_growth.is_empty() {
+            self.quota_growth.put(out);
         }
     }
 
     fn take(reader: &mut Reader<'_>) -> Result<Prepared, Malformed> {
         let ((peers, effects), (version, time)) = ByteForm::take(reader)?;
         let flags = reader.u8("flags of a prepared transaction")?;
-        let lost_keys = match flags & !Prepared::IS_FENCED {
-            0 => Vec::new(),
-            Prepared::HAS_LOST_KEYS => ByteForm::take(reader)?,
-            _ => return Err(Malformed("flags of a prepared transaction")),
-        };
-        let is_fenced = flags & Prepared::IS_FENCED != 0;
-        Ok(Prepared { peers, effects, version, time, is_fenced, lost_keys })
+        let has = |bits: u8| flags & bits != 0;
+        if has(!(Prepared::IS_FENCED | Prepared::HAS_LOST_KEYS | Prepared::HAS_QUOTA_GROWTH)) {
+            return Err(Malformed("flags of a prepared transaction"));
+        }
+        let lost_keys =
+            if has(Prepared::HAS_LOST_KEYS) { ByteForm::take(reader)? } else { Vec::new() };
+        let quota_growth =
+            if has(Prepared::HAS_QUOTA_GROWTH) { ByteForm::take(reader)? } else { BTreeMap::new() };
+        let is_fenced = has(Prepared::IS_FENCED);
+        Ok(Prepared { peers, effects, version, time, is_fenced, lost_keys, quota_growth })
     }
 }
 
@@ -213,7 +227,19 @@ impl Locks {
             }
         }
         self.bytes += holder.bytes();
-        self.bytes -= self.holders.insert(id, holder).map_or(0, |former| former.bytes());
+        self.count_quota_growth(&holder, u64::wrapping_add);
+        if let Some(former) = self.holders.insert(id, holder) {
+            self.bytes -= former.bytes();
+            self.count_quota_growth(&former, u64::wrapping_sub);
+        }
+    }
+
+    /// Adds the growth of a holder's writes to the sums of their databases, or subtracts it.
+    fn count_quota_growth(&mut self, holder: &Holder, count: fn(u64, u64) -> u64) {
+        for (database, bytes) in holder.prepared.iter().flat_map(|it| &it.quota_growth) {
+            let sum = self.reserved_by_database.entry(*database).or_default();
+            *sum = count(*sum, *bytes);
+        }
     }
 
     /// Reserves memory for a transaction until it is removed.
@@ -228,6 +254,7 @@ impl Locks {
     pub(super) fn remove(&mut self, id: TransactionId) -> Option<Holder> {
         let holder = self.holders.remove(&id)?;
         self.bytes -= holder.bytes();
+        self.count_quota_growth(&holder, u64::wrapping_sub);
         self.reserved -= self.reservations.remove(&id).unwrap_or(0);
         for key in &holder.keys {
             let queue = self.queues.get_mut(key).expect("a holder is in the queues of its keys");
@@ -413,6 +440,12 @@ impl SharedLocks {
     #[inline]
     pub fn reserved_bytes(&self) -> u64 {
         self.reserved.load(Ordering::Relaxed)
+    }
+
+    /// The bytes that the writes of prepared transactions will add to a database with a quota.
+    pub fn reserved_in(&self, database: Database) -> u64 {
+        let of_database = |locks: &Locks| locks.reserved_by_database.get(&database).copied();
+        self.if_any().and_then(|locks| of_database(&locks)).unwrap_or(0)
     }
 
     /// The part of [`SharedLocks::reserved_bytes`] that takes memory, or will.

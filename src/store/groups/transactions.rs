@@ -318,7 +318,9 @@ impl BranchSteps<'_, '_> {
                 self.keys.capacity().oom_outcome()
             });
         }
-        Ok(())
+        let Some(quotas) = self.keys.quotas() else { return Ok(()) };
+        let admitted = quotas.admit_effects(&branch.effects, branch.allows_oom);
+        admitted.map_err(|refusal| refusal.outcome_or(Outcome::Nil))
     }
 
     fn prepare(
@@ -330,6 +332,7 @@ impl BranchSteps<'_, '_> {
     ) -> Outcome {
         let version = self.keys.version();
         let time = self.keys.now();
+        let quota_growth = self.keys.quotas().map(|it| it.reservation_for(&branch.effects));
         let prepared = Prepared {
             peers: peers.to_vec(),
             effects: branch.effects.clone(),
@@ -337,6 +340,7 @@ impl BranchSteps<'_, '_> {
             time,
             is_fenced: false,
             lost_keys: Vec::new(),
+            quota_growth: quota_growth.unwrap_or_default(),
         };
         let keys = branch.read_set.iter().map(|(key, _)| key);
         // A staged value stays in memory beside the value that it will replace.

@@ -33,6 +33,7 @@ pub(crate) fn rehearse(
     let mut batch = Batch::new(store, &mut accounting, Purpose::DryRun);
     batch.keys.level = level;
     batch.keys.memory_limit = stamp.memory;
+    batch.commands = &proposal.commands;
     batch.proposal = Some(proposal.id);
     batch.keys.stage = Some(Box::default());
     batch.keys.throttle = throttle;
@@ -102,7 +103,11 @@ impl Rehearsal<'_> {
                 batch.parts.interrupt()
             }
             (Command::Exec(exec), _)
-                if batch.admission().admit_transaction(exec.commands, true).is_ok() =>
+                if batch.admission().admit_transaction(exec.commands, true).is_ok()
+                    && batch
+                        .keys
+                        .quotas()
+                        .is_none_or(|it| it.admit_transaction(exec.commands).is_ok()) =>
             {
                 self.rehearse_writes(exec.commands, now);
             }
@@ -110,6 +115,10 @@ impl Rehearsal<'_> {
                 let allows_oom = libraries.as_ref().is_some_and(|it| it.allows_oom);
                 if watched.iter().all(|(key, state)| batch.keys.is_unchanged(key, *state))
                     && batch.admission().admits_effects(commands, allows_oom)
+                    && batch
+                        .keys
+                        .quotas()
+                        .is_none_or(|it| it.admit_effects(commands, allows_oom).is_ok())
                 {
                     self.rehearse_writes(commands, now);
                 } else {

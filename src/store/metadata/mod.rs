@@ -80,6 +80,7 @@ kinds! {
     declared_policies: nodesync_base::types::DeclaredPolicies, section 23, Delimited(0xfc);
     encryption: nodesync_base::types::Encryption, section 24, Delimited(0xfb);
     declared_settings: nodesync_base::types::DeclaredSettings, section 25, Delimited(0xfa);
+    quotas: nodesync_base::types::Quotas, section 27, Delimited(0xf9);
 }
 
 /// One kind of metadata without its type, for the code that treats all kinds alike.

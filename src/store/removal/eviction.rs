@@ -5,14 +5,14 @@
 //! eventual write brings it back. Each eviction also raises the floor of the databases that evict,
 //! and forgets their tombstones up to it, so that these leave the budget of tombstones to the other
 //! databases. The floor also refuses an absent member's old eventual write to any other missing key
-//! of such a database, as if the key had been evicted at once.
+//! of such a database, as if the key had been evicted at once. An eviction at a quota does all this
+//! in its own database only.
 
 use nodesync_base::types::{
-    Database, Evictable, EvictionPolicy, Outcome, Record, SharedPolicies, Version,
+    Database, Evictable, EvictionPolicy, Outcome, Quota, Record, SharedPolicies, Version,
 };
-use nodesync_commands::{Event, Evict, Keyspace};
+use nodesync_commands::{Event, Evict, EvictAtQuota, Keyspace};
 
-use crate::Stats;
 use crate::accounting::published::Published;
 use crate::apply::keyspace::BatchKeyspace;
 use crate::following::Following;
@@ -57,8 +57,7 @@ impl<'a> Eviction<'a> {
     pub fn databases(self) -> impl Iterator<Item = EvictingDatabase> {
         self.slots.databases().filter_map(move |database| {
             let policy = Some(self.policies.of(database)).filter(|policy| policy.evicts())?;
-            let Stats { keys, expires, .. } = self.published.stats_of(database);
-            let keys = if policy.allows(false) { keys } else { expires };
+            let keys = self.published.stats_of(database).evictable_by(policy);
             (keys > 0).then_some(EvictingDatabase { database, policy, keys })
         })
     }
@@ -87,14 +86,33 @@ impl<'a> Eviction<'a> {
 }
 
 impl BatchKeyspace<'_> {
-    /// Evicts the victims that are still as the leader has found them, and forgets tombstones.
+    /// Evicts keys at `maxmemory`.
     pub(crate) fn evict(&mut self, evict: &Evict<'_>) -> Outcome {
+        self.evict_among(|_| true, &evict.victims, evict.floor)
+    }
+
+    /// Evicts keys of one database, unless its quota has changed since the leader chose them.
+    pub(crate) fn evict_at_quota(&mut self, evict: &EvictAtQuota<'_>) -> Outcome {
+        if self.store.metadata.quotas.of(evict.database) != Some(Quota(evict.quota)) {
+            return Outcome::Integer(0);
+        }
+        self.evict_among(|database| database == evict.database, &evict.victims, evict.floor)
+    }
+
+    /// Evicts the victims that are still as the leader has found them, and forgets tombstones. It
+    /// changes only the databases that `is_meant` accepts.
+    fn evict_among(
+        &mut self,
+        is_meant: impl Fn(Database) -> bool,
+        victims: &[(&[u8], Version)],
+        floor: Version,
+    ) -> Outcome {
         // No leader puts it into a transaction, whose tombstones are in no slot yet.
         if self.stage.is_some() {
             return Outcome::Nil;
         }
         let mut evicted = 0;
-        for &(key, version) in &evict.victims {
+        for &(key, version) in victims {
             // The destination of a frozen slot may have its records already.
             let is_served = self.layout.as_ref().is_none_or(|it| it.serves(slot_number(key)));
             // The key may have been written, or its policy changed, since the leader chose it.
@@ -102,6 +120,7 @@ impl BatchKeyspace<'_> {
             let is_victim =
                 |it: Record| it.version() == version && policy.allows(it.deadline().is_some());
             if is_served
+                && is_meant(Database::of(key))
                 && !self.store.groups.locks.is_locked(key)
                 && self.live(key).is_some_and(is_victim)
             {
@@ -111,14 +130,15 @@ impl BatchKeyspace<'_> {
         }
         self.store.counters.count_evicted(evicted);
         // Later strong writes must stay above the floor.
-        let floor = evict.floor.min(self.accounting.version);
-        self.purge_evicting(self.store.groups.locks.floor_up_to(floor));
+        let floor = floor.min(self.accounting.version);
+        self.purge_evicting(is_meant, self.store.groups.locks.floor_up_to(floor));
         Outcome::Integer(evicted.cast_signed())
     }
 
     /// Raises the floor of each database that evicts, and forgets its oldest tombstones.
-    fn purge_evicting(&mut self, floor: Version) {
-        let evicts = |database: &Database| self.store.metadata.policies.of(*database).evicts();
+    fn purge_evicting(&mut self, is_meant: impl Fn(Database) -> bool, floor: Version) {
+        let policies = &self.store.metadata.policies;
+        let evicts = |database: &Database| is_meant(*database) && policies.of(*database).evicts();
         let databases: Vec<Database> = self.accounting.databases().filter(evicts).collect();
         let mut left = PURGED_MAX;
         for database in databases {

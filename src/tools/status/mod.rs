@@ -2,10 +2,11 @@
 //!
 //! `ask` puts the same question to all members at the same time, `view` makes one state of their
 //! answers, `groups` describes each group, `all_groups` joins their states, `source` describes
-//! the link of REPLICAOF, `page` shows the result.
+//! the link of REPLICAOF, `databases` the sizes and quotas, `page` shows the result.
 
 mod all_groups;
 mod ask;
+mod databases;
 mod groups;
 mod page;
 mod source;

@@ -7,6 +7,7 @@ use nodesync_node::health::{Condition, GroupReport, ReplicaReport, Report};
 use crate::tools::json::quoted;
 use crate::tools::table::{Column, fitting_table, span};
 
+use super::databases::{database_table, json_databases};
 use super::groups::group_table;
 use super::view::{ClusterView, Member};
 
@@ -30,7 +31,7 @@ const COLUMNS: [Column; 13] = [
 const LEAST: [&str; 8] =
     ["version", "level", "voter", "uptime", "term", "disk", "applied", "last contact"];
 
-/// The page: health, cluster and leader; the members; what needs care. In a terminal of `width`
+/// The page: health, cluster and leader; the members; the databases; what needs care. In a terminal of `width`
 /// columns its lines do not wrap.
 pub fn page(view: &ClusterView, width: Option<usize>) -> String {
     if view.members.is_empty() {
@@ -46,7 +47,7 @@ pub fn page(view: &ClusterView, width: Option<usize>) -> String {
             row.push(member.zone.clone().unwrap_or("-".into()));
         }
     }
-    let members = member_table(view, &columns, rows, &LEAST, width);
+    let tables = member_table(view, &columns, rows, &LEAST, width) + &database_table(view, width);
     let gap = if view.conditions.is_empty() { "" } else { "\n" };
     let mut links = view.source().map(|source| source.line() + "\n").unwrap_or_default();
     for (id, replica) in view.redis_replicas() {
@@ -54,7 +55,7 @@ pub fn page(view: &ClusterView, width: Option<usize>) -> String {
         let lag = replica.lag_ms.map_or("unknown".into(), span);
         links += &format!("replica {address} of node {id}: {state}, lag {lag}\n");
     }
-    format!("{}\n{links}\n{members}{gap}{}", view.headline(), view.concern_lines(width))
+    format!("{}\n{links}\n{tables}{gap}{}", view.headline(), view.concern_lines(width))
 }
 
 /// The table with a row for each member. With several groups, the table of the groups precedes it,
@@ -118,10 +119,11 @@ pub fn json(view: &ClusterView) -> String {
         replicas if replicas.is_empty() => String::new(),
         replicas => format!(", \"redis_replicas\": {}", serde_json::Value::from(replicas)),
     };
+    let databases = json_databases(view);
     format!(
         "{{\"health\": {}, \"cluster\": {}, \"cluster_id\": {}, \"leader\": {leader}, \
          \"concerns\": [{}], \"members\": [{}]{groups}{source}{replicas}, \
-         \"conditions\": {conditions}}}\n",
+         \"databases\": {databases}, \"conditions\": {conditions}}}\n",
         quoted(view.health.as_str()),
         quoted(&view.name),
         quoted(&view.id),

@@ -17,14 +17,14 @@ fn number(client: &mut Resp, field: &str) -> u64 {
     client.info(field).parse().unwrap()
 }
 
-fn in_database(node: &Node, database: u8) -> Resp {
+pub(super) fn in_database(node: &Node, database: u8) -> Resp {
     let mut client = node.resp();
     assert!(ask(&mut client, &format!("SELECT {database}")).is_ok());
     client
 }
 
 #[track_caller]
-fn configure(client: &mut Resp, settings: &str) {
+pub(super) fn configure(client: &mut Resp, settings: &str) {
     let reply = ask(client, &format!("CONFIG SET {settings}"));
     assert!(reply.is_ok(), "{settings}: {reply:?}");
 }
@@ -37,7 +37,7 @@ fn await_policies(node: &Node, policies: &str) {
 
 /// Sets `count` keys in pipelines. Each must succeed.
 #[track_caller]
-fn fill(client: &mut Resp, prefix: &str, count: usize, len: impl Fn(usize) -> usize) {
+pub(super) fn fill(client: &mut Resp, prefix: &str, count: usize, len: impl Fn(usize) -> usize) {
     let set = |at| vec!["SET".to_owned(), format!("{prefix}{at}"), "v".repeat(len(at))];
     for first in (0..count).step_by(100) {
         let sets: Vec<_> = (first..count.min(first + 100)).map(set).collect();

@@ -14,6 +14,7 @@ mod maxmemory;
 mod memory_matrix;
 mod minority;
 mod process_memory;
+mod quotas;
 mod script_memory;
 mod streamed_replies;
 mod tombstones;

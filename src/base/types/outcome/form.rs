@@ -21,7 +21,7 @@ byte_form!(enum Unserved { 0 Rejected(reason), 1 Unknown(reason) });
 byte_form!(enum Rejected {
     0 NoQuorum, 1 NoLeader, 2 Busy, 3 Stopping, 4 DiskFull, 5 OutOfMemory, 6 DiskStalled,
     7 ClockSkew, 8 Joining, 9 Loading, 10 NoOwner, 11 ReadOnly, 12 Copying, 13 Locked,
-    20 OutOfDisk, 21 TooMuchToLoad, 22 Unreadable,
+    20 OutOfDisk, 21 TooMuchToLoad, 22 Unreadable, 23 OverQuota(database),
 });
 byte_form!(enum Unknown {
     0 TimedOut, 1 ResultLost, 2 CutOff, 3 QuorumLost, 4 Partly, 5 Stopped, 6 Forgotten, 7 Dropped,

@@ -78,7 +78,7 @@ impl Outcome {
     /// The outcome of a write that the limit of its entry has refused.
     pub const OUT_OF_MEMORY: Outcome = Outcome::Failed(Failure::OUT_OF_MEMORY);
 
-    /// The reason, if the command was refused at `maxmemory` or `maxdisk`.
+    /// The reason, if the command was refused at `maxmemory`, `maxdisk` or a quota.
     pub fn oom_reason(&self) -> Option<Rejected> {
         let Outcome::Failed(Failure::Unserved(Unserved::Rejected(reason))) = self else {
             return None;

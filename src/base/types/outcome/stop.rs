@@ -5,7 +5,7 @@ use std::ops::Deref;
 
 use super::{Failure, Outcome};
 use crate::codec::byte_form;
-use crate::types::{Unserved, Value};
+use crate::types::{Database, Unserved, Value};
 
 /// Why a command, or an attempt of a transaction, is not done.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -24,6 +24,8 @@ pub enum StopReason {
     Stuck,
     /// It fits only after the leader has evicted keys.
     AwaitsEviction,
+    /// It fits into the quota of this database only after the leader has evicted keys there.
+    AwaitsQuota(Database),
     /// Other requests hold the working memory of a node. From level 9 on.
     NoMemory,
     /// The earlier commands of its entry have used up the work that one entry may do.
@@ -36,11 +38,11 @@ pub enum StopReason {
     Unstated,
 }
 
-// The tags from 6 on need level 10.
+// The tags from 6 on need level 10, and 12 needs level 11.
 byte_form!(enum StopReason {
     0 Changed, 1 Overtaken, 2 Stuck, 3 Elsewhere, 4 Failed(failure), 5 NoMemory,
     6 CrossesGroups, 7 KeyLocked, 8 AwaitsEviction, 9 BudgetSpent, 10 PredecessorIncomplete,
-    11 Unstated,
+    11 Unstated, 12 AwaitsQuota(database),
 });
 
 impl StopReason {

@@ -98,7 +98,8 @@ impl Replica {
 
     /// The input of the evictor. `None` unless this node leads and may evict now.
     pub fn memory_pressure(&mut self) -> Option<MemoryPressure> {
-        let limit = self.budget().eviction_limit()?;
+        // Without a bound, databases may still evict at their quotas.
+        let limit = self.budget().eviction_limit().unwrap_or(u64::MAX);
         if !self.admission().may_append() || self.stopping {
             return None;
         }

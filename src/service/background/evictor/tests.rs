@@ -3,7 +3,7 @@
 use nodesync_base::types::{
     Database, Entry, Expiry, NodeId, Outcome, Payload, Proposal, RequestId, Stamp, Write,
 };
-use nodesync_commands::{Get, Set, When};
+use nodesync_commands::{Get, Set, SetQuotas, When};
 use nodesync_store::testing::requests::{raise_level, run};
 use nodesync_store::{Applied, Snapshot, Writer};
 
@@ -86,6 +86,32 @@ impl Leader {
 
     fn memory(&self) -> u64 {
         self.writer.store().stats().memory()
+    }
+}
+
+#[test]
+fn the_quotas_and_maxmemory_take_turns_and_a_quota_takes_only_its_own_keys() {
+    let mut leader = Leader::with("allkeys-lru");
+    for (database, number) in (1..=3).flat_map(|it| (0..1_000).map(move |number| (it, number))) {
+        leader.set(&key(database, number), Expiry::Never);
+    }
+    let quota = leader.writer.store().quotas().bytes_of(Database(2)) / 2;
+    let change = format!("2:{quota},3:{quota}").parse().unwrap();
+    leader.apply(Command::from(SetQuotas { change }).to_vec());
+    let turn = |_| {
+        let commands = leader.propose(quota).unwrap();
+        // The proposal is lost, but the log goes on.
+        leader.set(&key(1, 0), Expiry::Never);
+        match Command::decode_all(&commands).next().unwrap().unwrap() {
+            Command::EvictAtQuota(evict) => Some(evict.database.0),
+            _ => None,
+        }
+    };
+    assert_eq!([(); 4].map(turn), [Some(2), Some(3), None, Some(2)]);
+    leader.evict_to(u64::MAX);
+    assert_eq!(leader.count(1, 0..1_000), 1_000);
+    for database in [2, 3] {
+        assert!((440..500).contains(&leader.count(database, 0..1_000)));
     }
 }
 

@@ -17,9 +17,9 @@ use std::task::Waker;
 
 use bytes::Bytes;
 use nodesync_base::clock::Now;
-use nodesync_base::types::{Awaited, Key, Outcome, UnixTime};
+use nodesync_base::types::{Awaited, Database, Key, Outcome, UnixTime};
 use nodesync_base::values::cold;
-use nodesync_commands::Command;
+use nodesync_commands::{Boundary, Command};
 use nodesync_protocol::BlockingPop;
 use nodesync_store::slot::slot_number;
 use nodesync_store::{ReaderJob, Store};
@@ -63,6 +63,22 @@ impl PopContext<'_> {
 
     fn must_forward<L>(&self, client: &BlockedClient<L>) -> bool {
         client.must_forward || client.needs_first_pop || self.is_refused(&client.pop.command)
+    }
+
+    /// The commands of these pops. A BLMOVE may be sent back at the quota of its database, and a
+    /// boundary keeps the pops of the next database from waiting with it.
+    fn batch_of<'p>(&self, pops: impl Iterator<Item = &'p Arc<BlockingPop>>) -> Bytes {
+        let (mut parts, mut previous) = (Vec::with_capacity(pops.size_hint().0), None);
+        for pop in pops {
+            let database = pop.keys.first().map(|key| Database::of(key));
+            if previous.replace(database).is_some_and(|it| it != database)
+                && self.store.has_quotas()
+            {
+                parts.push(Boundary::ENCODED);
+            }
+            parts.push(&pop.command[..]);
+        }
+        parts.concat().into()
     }
 
     /// True if another group owns a key, by the layout (the map from slots to groups).
@@ -385,8 +401,7 @@ impl<L> WaitingPops<L> {
         for id in pops.keys() {
             self.clients.entry(*id).and_modify(|client| client.request = Some(BATCH));
         }
-        let commands: Vec<&[u8]> = pops.values().map(|pop| &pop.command[..]).collect();
-        self.load_batch(context, commands.concat().into(), work);
+        self.load_batch(context, context.batch_of(pops.values()), work);
         self.under_way.insert(BATCH, PendingRequest::Pops(pops));
     }
 

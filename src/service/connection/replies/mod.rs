@@ -131,7 +131,11 @@ impl Responder {
                 if matches!(reply, Reply::Unserved(Unserved::Rejected(Rejected::Busy))) {
                     reply = busy(state);
                 }
-                reply.error_code()
+                reply.error_code().inspect(|_| {
+                    if reply.is_over_quota() {
+                        state.calls.note_quota_error();
+                    }
+                })
             }
         };
         state.calls.answer(error);

@@ -43,6 +43,7 @@ impl Connection {
             // A standby holds no eventual writes. In a replica of Redis the log must refuse the
             // write, unless REPLICAOF NO ONE has come before it.
             Route::Stamp if state.node.is_at_standby || state.node.refuses_writes => Route::Update,
+            Route::Stamp if self.is_near_quota(command, len) => Route::Update,
             Route::Stamp if mode.is_none() && self.is_update(command, len) => Route::Update,
             route => route,
         };

@@ -222,6 +222,11 @@ impl Run {
         self.encoded.capacity() + shapes + self.blind.bytes + self.scripts.bytes + self.extra_bytes
     }
 
+    /// The length of the eventual writes that wait for their stamps.
+    pub(crate) fn stamped_bytes(&self) -> usize {
+        self.blind.bytes
+    }
+
     /// The position after the last command that may write.
     pub(crate) fn writes_end(&self) -> usize {
         self.writes_end

@@ -12,6 +12,7 @@ use super::retrying::{all_grow, sent_back};
 use super::{Wait, waiting_time};
 use crate::chunks::StampChunks;
 use crate::completion::ClientAnswer;
+use crate::connection::quotas::{LONG_WRITE_BYTES, refusal_of_long_write};
 use crate::connection::runs::in_flight::is_sent_back;
 use crate::connection::{Connection, Next};
 use crate::forwarding::forwarded::RoutedCommand;
@@ -42,6 +43,11 @@ impl WriteWait {
         // missed.
         conn.track(view);
         let own_len = commands.len();
+        if own_len >= LONG_WRITE_BYTES
+            && let Some(refusal) = refusal_of_long_write(view.store(), &commands)
+        {
+            return (WriteWait::Whole(None), conn.fail_run(view, refusal.into()));
+        }
         let commands = if eventual { with_undrained(conn, view, commands) } else { Ok(commands) };
         let commands = match commands {
             Ok(commands) => commands,

@@ -85,6 +85,7 @@ const EDITS: &[(&str, &str, &str, Proof)] = &[
     ("process-memory", "2000000000", "", Value),
     ("maxdisk", "900000000", "", Value),
     ("maxmemory-policy", "allkeys-lru", "", Value),
+    ("maxmemory-quota", "0,5:900000", "", Value),
     ("consistency", "eventual", "", Value),
     ("backup-every", "1h", "backup-dir", Reply("CONFIG GET backup-every", "3600")),
     ("backup-keep", "3", "backup-dir backup-every", Value),

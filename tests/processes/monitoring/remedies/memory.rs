@@ -1,4 +1,4 @@
-//! Memory that is full or nearly full, and the limit `maxdisk`.
+//! Memory that is full or nearly full, the limit `maxdisk`, and the quotas of databases.
 
 use super::Kind;
 use super::raised::{Ended, Raised, cluster, restart_with, say, started, write_kept};
@@ -49,6 +49,45 @@ pub fn raise_maxmemory(kind: Kind) -> Option<Ended> {
 pub fn set_maxdisk(kind: Kind) -> Option<Ended> {
     let (cluster, raised) = beyond(&[], "maxmemory 16mb", kind, "set maxdisk at all members");
     say_to_all(&cluster, "CONFIG SET maxdisk 1gb");
+    raised.ends(&cluster.nodes[0])
+}
+
+/// Raises a condition with a megabyte of data in database 0, by setting a quota.
+fn with_quota(quota: &str, kind: Kind, advice: &str) -> (Cluster, Raised) {
+    let cluster = cluster(3, &["--maxmemory=64mb"]);
+    fill(&cluster.nodes[2], 1);
+    say(&cluster.nodes[0], &format!("CONFIG SET maxmemory-quota {quota}"));
+    let raised = Raised::at(&cluster.nodes[0], kind, advice);
+    (cluster, raised)
+}
+
+pub fn delete_keys_of_the_database(kind: Kind) -> Option<Ended> {
+    let (cluster, raised) = with_quota("0:800kb", kind, "delete keys there");
+    delete_fillers(&cluster.nodes[0]);
+    raised.ends(&cluster.nodes[0])
+}
+
+pub fn raise_the_quota(kind: Kind) -> Option<Ended> {
+    let (cluster, raised) = with_quota("0:800kb", kind, "CONFIG SET");
+    say(&cluster.nodes[0], &raised.filled("CONFIG SET", &[("0:SIZE", "0:8mb")]));
+    raised.ends(&cluster.nodes[0])
+}
+
+pub fn give_the_database_a_policy(kind: Kind) -> Option<Ended> {
+    let (cluster, raised) = with_quota("0:800kb", kind, "give it an eviction policy");
+    say(&cluster.nodes[0], "CONFIG SET maxmemory-policy 0:volatile-lru");
+    raised.ends(&cluster.nodes[0])
+}
+
+pub fn lower_the_quotas(kind: Kind) -> Option<Ended> {
+    let (cluster, raised) = with_quota("1:40mb,2:40mb", kind, "lower them");
+    say(&cluster.nodes[0], &raised.filled("CONFIG SET", &[("LIST", "1:10mb")]));
+    raised.ends(&cluster.nodes[0])
+}
+
+pub fn raise_maxmemory_for_the_quotas(kind: Kind) -> Option<Ended> {
+    let (cluster, raised) = with_quota("1:40mb,2:40mb", kind, "raise maxmemory at all members");
+    say_to_all(&cluster, "CONFIG SET maxmemory 128mb");
     raised.ends(&cluster.nodes[0])
 }
 

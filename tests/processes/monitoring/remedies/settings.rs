@@ -129,6 +129,14 @@ pub fn set_the_policy_back(kind: Kind) -> Option<Ended> {
     raised.ends(&cluster.nodes[0])
 }
 
+pub fn set_the_quotas_back(kind: Kind) -> Option<Ended> {
+    let cluster = with_files(3, "");
+    say(&cluster.nodes[0], "CONFIG SET maxmemory-quota 5:1mb");
+    let raised = Raised::at(&cluster.nodes[0], kind, "CONFIG SET");
+    say(&cluster.nodes[0], &raised.filled("CONFIG SET", &[("VALUE", "0")]));
+    raised.ends(&cluster.nodes[0])
+}
+
 pub fn give_the_node_the_public_key(kind: Kind) -> Option<Ended> {
     let archive = tempfile::tempdir().unwrap();
     let plain = format!("archive = '{}'", archive.path().display());
