@@ -42,7 +42,7 @@ use super::paging::Tracked;
 use super::score::Score;
 use super::steps;
 use super::touch::{LINE, touch};
-use minima::Minimum;
+use minima::Counted;
 
 pub use build::{HashSorter, TreeBuilder};
 pub use demote::{Demotion, PutBlock};
@@ -119,19 +119,28 @@ enum Node {
 #[derive(Clone, Debug)]
 struct Child {
     node: Tracked<Node>,
-    /// The number of its entries.
-    count: usize,
+    counted: Counted,
     /// No entry of it has a lower mark, and no entry before it a higher one. Not kept for the first
     /// child.
     mark: u64,
-    /// Each change of its entries must reset this.
-    minimum: Minimum,
 }
 
 impl Child {
     #[inline]
     fn new(node: Tracked<Node>, count: usize, mark: u64) -> Child {
-        Child { node, count, mark, minimum: Minimum::default() }
+        Child { node, counted: Counted::new(count), mark }
+    }
+
+    /// The number of its entries.
+    #[inline]
+    fn count(&self) -> usize {
+        self.counted.count()
+    }
+
+    /// Each change of its entries must end with this call, even if their number stays.
+    #[inline]
+    fn set_count(&mut self, count: usize) {
+        self.counted = Counted::new(count);
     }
 }
 
@@ -195,7 +204,7 @@ impl Descent<'_> {
             Goal::Mark(mark) if has_children => children[1..].partition_point(|it| it.mark <= mark),
             Goal::Mark(_) => {
                 let lines = children.iter().step_by(LINE / size_of::<Child>());
-                *sum = lines.fold(*sum, |sum, child| sum ^ child.count);
+                *sum = lines.fold(*sum, |sum, child| sum ^ child.count());
                 last
             }
         };
@@ -203,7 +212,7 @@ impl Descent<'_> {
             self.node = &children[chosen].node;
             *sum ^= self.node.fill() ^ Tracked::strong_count(&children[chosen].node);
         } else {
-            *sum ^= children[chosen].count;
+            *sum ^= children[chosen].count();
         }
         true
     }
@@ -263,10 +272,9 @@ impl Node {
             (Node::Branch(children), [step, steps @ ..]) => {
                 let step = usize::from(*step);
                 let child = &mut children[step];
-                child.minimum = Minimum::default();
                 let right = Node::splice(&mut child.node, steps, splice);
-                child.count += usize::from(splice.entry.is_some());
-                child.count -= splice.removed + right.as_ref().map_or(0, |right| right.count);
+                let gone = splice.removed + right.as_ref().map_or(0, Child::count);
+                child.set_count(child.count() + usize::from(splice.entry.is_some()) - gone);
                 match right {
                     Some(right) => children.insert(step + 1, right),
                     None if splice.removed > 0 => join_if_small(children, step),
@@ -299,7 +307,7 @@ impl Node {
 /// them.
 #[inline]
 fn join_if_small(children: &mut Vec<Child>, at: usize) {
-    if children[at].count == 0 {
+    if children[at].count() == 0 {
         children.remove(at);
         return shrink_if_sparse(children);
     }
@@ -311,8 +319,8 @@ fn join_if_small(children: &mut Vec<Child>, at: usize) {
     let left = if at > 0 && fits(&children[at - 1]) { at - 1 } else { at };
     if left + 1 < children.len() && (left < at || fits(&children[at + 1])) {
         let right = children.remove(left + 1);
-        children[left].count += right.count;
-        children[left].minimum = Minimum::default();
+        let count = children[left].count() + right.count();
+        children[left].set_count(count);
         Tracked::make_mut(&mut children[left].node).append(&right);
         shrink_if_sparse(children);
     }
@@ -336,7 +344,7 @@ fn split_branch(children: &mut Vec<Child>, at: usize) -> Option<Child> {
     let right = children.split_off(middle);
     // The last child has doubled the vector, and a branch never needs more than this.
     children.shrink_to(CHILDREN_MAX + 2);
-    let (count, mark) = (right.iter().map(|child| child.count).sum(), right[0].mark);
+    let (count, mark) = (right.iter().map(Child::count).sum(), right[0].mark);
     Some(Child::new(Tracked::new(Node::Branch(right)), count, mark))
 }
 
@@ -447,16 +455,16 @@ impl Tree {
             // From the nearer end: a queue is used at both, and reads no other children then.
             if number < numbers.start.midpoint(numbers.end) {
                 let (mut chosen, mut before) = (0, numbers.start);
-                while before + children[chosen].count <= number {
-                    (before, chosen) = (before + children[chosen].count, chosen + 1);
+                while before + children[chosen].count() <= number {
+                    (before, chosen) = (before + children[chosen].count(), chosen + 1);
                 }
                 return (chosen, before);
             }
             let mut chosen = children.len() - 1;
-            let mut before = numbers.end - children[chosen].count;
+            let mut before = numbers.end - children[chosen].count();
             while before > number {
                 chosen -= 1;
-                before -= children[chosen].count;
+                before -= children[chosen].count();
             }
             (chosen, before)
         })
@@ -466,7 +474,7 @@ impl Tree {
     pub fn around(&self, mark: u64, first: &[u8]) -> Found<'_> {
         self.descend(|children, numbers| {
             let chosen = self.child_around(children, mark, first);
-            let counts = children[..chosen].iter().map(|child| child.count);
+            let counts = children[..chosen].iter().map(Child::count);
             (chosen, numbers.start + counts.sum::<usize>())
         })
     }
@@ -520,7 +528,7 @@ impl Tree {
                     steps::count(1);
                     let chosen;
                     (chosen, before) = choose(children, before..before + count);
-                    count = children[chosen].count;
+                    count = children[chosen].count();
                     path.steps[path.len] = chosen as u8;
                     path.len += 1;
                     node = &children[chosen].node;
@@ -582,7 +590,7 @@ impl Tree {
         }
         if let Some(right) = Node::splice(&mut self.root, steps, splice) {
             let left = Tracked::clone(&self.root);
-            let left = Child::new(left, self.count - right.count, 0);
+            let left = Child::new(left, self.count - right.count(), 0);
             self.root = Tracked::new(Node::Branch(vec![left, right]));
         }
         while let Node::Branch(children) = &*self.root

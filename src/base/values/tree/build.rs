@@ -82,12 +82,13 @@ impl TreeBuilder {
         let mut level = self.done;
         while level.len() > 1 {
             let branch = |children: &[Child]| {
-                let count = children.iter().map(|child| child.count).sum();
+                let count = children.iter().map(Child::count).sum();
                 Child::new(Tracked::new(Node::Branch(children.to_vec())), count, children[0].mark)
             };
             level = level.chunks(CHILDREN_MAX / 8 * 7).map(branch).collect();
         }
-        let Child { node, count, .. } = level.pop().expect("one node is left");
+        let root = level.pop().expect("one node is left");
+        let (count, node) = (root.count(), root.node);
         let (width, order) = (self.width, self.order);
         Tree { huge_len: node.huge_len(), root: node, count, cold_bytes: 0, width, order }
     }

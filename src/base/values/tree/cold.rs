@@ -200,11 +200,11 @@ pub(super) fn walk<'t>(
         && let Some(child) = if is_reversed { children.next_back() } else { children.next() }
     {
         let own = if is_reversed {
-            numbers.end -= child.count;
-            numbers.end..numbers.end + child.count
+            numbers.end -= child.count();
+            numbers.end..numbers.end + child.count()
         } else {
-            numbers.start += child.count;
-            numbers.start - child.count..numbers.start
+            numbers.start += child.count();
+            numbers.start - child.count()..numbers.start
         };
         if overlaps(&own) && !walk(&child.node, own, wanted, is_reversed, see) {
             return false;
@@ -216,8 +216,8 @@ pub(super) fn walk<'t>(
 /// The position of the child with the entry of this number. The number then counts in that child.
 fn child_with(children: &[Child], number: &mut usize) -> usize {
     let mut at = 0;
-    while *number >= children[at].count {
-        (*number, at) = (*number - children[at].count, at + 1);
+    while *number >= children[at].count() {
+        (*number, at) = (*number - children[at].count(), at + 1);
     }
     at
 }
@@ -359,7 +359,7 @@ impl Tree {
             }
             if let (Node::Branch(children), Some(step)) = (&**node, steps.get(depth)) {
                 let child = &children[usize::from(*step)];
-                (node, count) = (&child.node, child.count);
+                (node, count) = (&child.node, child.count());
             }
         }
         if let Some(content) = content {
@@ -374,7 +374,7 @@ impl Tree {
         for step in steps {
             let Node::Branch(children) = &**node else { break };
             let (before, rest) = children.split_at(usize::from(*step));
-            number += before.iter().map(|child| child.count).sum::<usize>();
+            number += before.iter().map(Child::count).sum::<usize>();
             node = &rest[0].node;
         }
         number

@@ -76,8 +76,9 @@ impl Pass<'_> {
         // which is read first, never names newer blocks than the children are found to have.
         let block = if self.keeps_blocks { node.cell().get() } else { BlockId::default() };
         let (mut copy, mut start) = (None, numbers.start);
-        for (at, &Child { ref node, count, .. }) in children.iter().enumerate() {
-            if let Some(node) = self.replace(node, start..start + count) {
+        for (at, child) in children.iter().enumerate() {
+            let count = child.count();
+            if let Some(node) = self.replace(&child.node, start..start + count) {
                 let mark = node.first_mark(self.layout);
                 copy.get_or_insert_with(|| children.clone())[at] = Child::new(node, count, mark);
             }
@@ -160,8 +161,8 @@ impl Tree {
         }
         let Node::Branch(children) = &**node else { return 0 };
         let below = |child: &Child| {
-            end += child.count;
-            self.demotable_below(&child.node, end - child.count..end, stored, allowed)
+            end += child.count();
+            self.demotable_below(&child.node, end - child.count()..end, stored, allowed)
         };
         children.iter().map(below).sum()
     }

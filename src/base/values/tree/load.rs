@@ -40,7 +40,8 @@ fn detached(node: &Tracked<Node>) -> Tracked<Node> {
             Cold::node(cold.page.clone())
         }
         Node::Branch(children) => {
-            let child = |child: &Child| Child::new(detached(&child.node), child.count, child.mark);
+            let child =
+                |child: &Child| Child::new(detached(&child.node), child.count(), child.mark);
             Tracked::loaded(node.cell().get(), Node::Branch(children.iter().map(child).collect()))
         }
         Node::Leaf(_) | Node::Single(_) | Node::Picks(_) => Tracked::clone(node),

@@ -17,16 +17,59 @@ use crate::values::page::{Entries, Entry, PageRef, Width};
 use crate::values::paging::Tracked;
 use crate::values::steps;
 
-/// The complement of the lowest value below a child. 0 while that is unknown.
+/// The number of a child's entries, and their lowest value once a search has computed it.
 ///
-/// Readers that share the child may set it at the same time. They compute the same number from
-/// entries that no longer change, so relaxed accesses suffice.
-#[derive(Debug, Default)]
-pub(super) struct Minimum(AtomicU64);
+/// Both share one word, so that other collections pay no memory for the minimum. A word with its
+/// top bit set has the count in its low [`COUNT_BITS`], and the minimum above them. Any other word
+/// is a plain count.
+///
+/// Readers that share the child may add the minimum at the same time. They compute the same word
+/// from entries that no longer change, so relaxed accesses suffice.
+#[derive(Debug)]
+pub(super) struct Counted(AtomicU64);
 
-impl Clone for Minimum {
-    fn clone(&self) -> Minimum {
-        Minimum(AtomicU64::new(self.0.load(atomic::Ordering::Relaxed)))
+/// A child with more entries than these bits can count remembers no minimum. Its children do.
+const COUNT_BITS: u32 = 21;
+
+const HAS_MINIMUM: u64 = 1 << 63;
+
+/// A higher minimum is remembered as this one. As a time in milliseconds, it is in the year 2109.
+const MINIMUM_MAX: u64 = (HAS_MINIMUM - 1) >> COUNT_BITS;
+
+impl Counted {
+    #[inline]
+    pub fn new(count: usize) -> Counted {
+        Counted(AtomicU64::new(count as u64))
+    }
+
+    #[inline]
+    fn word(&self) -> u64 {
+        self.0.load(atomic::Ordering::Relaxed)
+    }
+
+    #[inline]
+    pub fn count(&self) -> usize {
+        let word = self.word();
+        (if word < HAS_MINIMUM { word } else { word % (1 << COUNT_BITS) }) as usize
+    }
+
+    /// No entry has a lower value.
+    fn minimum(&self) -> Option<u64> {
+        self.word().checked_sub(HAS_MINIMUM).map(|both| both >> COUNT_BITS)
+    }
+
+    fn remember(&self, minimum: u64) {
+        let count = self.count() as u64;
+        if count < 1 << COUNT_BITS {
+            let word = HAS_MINIMUM | minimum.min(MINIMUM_MAX) << COUNT_BITS | count;
+            self.0.store(word, atomic::Ordering::Relaxed);
+        }
+    }
+}
+
+impl Clone for Counted {
+    fn clone(&self) -> Counted {
+        Counted(AtomicU64::new(self.word()))
     }
 }
 
@@ -124,7 +167,7 @@ impl<'t> LowEntries<'t> {
         steps::count(1);
         let Range { start, end } = self.search.numbers;
         for child in children {
-            let own = first..first + child.count;
+            let own = first..first + child.count();
             if start <= own.start && own.end <= end {
                 self.add(tree.minimum(child, self.search.value_of), first, Some(child));
             } else if start < own.end && own.start < end {
@@ -149,17 +192,39 @@ impl Iterator for LowEntries<'_> {
 }
 
 impl Tree {
-    /// The lowest value among the entries of a child.
+    /// A lower bound on the values of a child's entries, which is exact for any real time.
     fn minimum(&self, child: &Child, value_of: fn(Entry<'_>) -> u64) -> u64 {
-        if let known @ 1.. = child.minimum.0.load(atomic::Ordering::Relaxed) {
-            return !known;
+        if let Some(known) = child.counted.minimum() {
+            return known;
         }
         let minimum = match &**self.content(&child.node) {
             Node::Branch(children) => children.iter().map(|it| self.minimum(it, value_of)).min(),
             leaf => Entries::new(leaf.packed(), self.width).map(value_of).min(),
         };
         let minimum = minimum.unwrap_or(u64::MAX);
-        child.minimum.0.store(!minimum, atomic::Ordering::Relaxed);
+        child.counted.remember(minimum);
         minimum
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_minimum_never_changes_the_count_and_is_never_too_high() {
+        let largest = (1 << COUNT_BITS) - 1;
+        for (count, minimum, remembered) in [
+            (0, 0, Some(0)),
+            (largest, MINIMUM_MAX, Some(MINIMUM_MAX)),
+            (7, u64::MAX, Some(MINIMUM_MAX)),
+            (largest + 1, 5, None),
+            (1 << 40, 5, None),
+        ] {
+            let counted = Counted::new(count);
+            assert_eq!(counted.minimum(), None);
+            counted.remember(minimum);
+            assert_eq!((counted.count(), counted.minimum()), (count, remembered));
+        }
     }
 }

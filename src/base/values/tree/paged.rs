@@ -140,8 +140,8 @@ impl Tree {
             (Node::Branch(children), _) => {
                 if sink.enter(node.cell()) {
                     for child in children {
-                        self.show_node(&child.node, start..start + child.count, sink, show);
-                        start += child.count;
+                        self.show_node(&child.node, start..start + child.count(), sink, show);
+                        start += child.count();
                     }
                     sink.leave(node.cell());
                 }
@@ -168,7 +168,8 @@ impl Tree {
     ) -> Result<Tree, Malformed> {
         let layout = Layout { width, order };
         let mut loader = Loader { layout, load_page, leaf_depth: None, demoted: 0 };
-        let Child { node, count, .. } = loader.node(source.next_part()?, 0, source)?;
+        let root = loader.node(source.next_part()?, 0, source)?;
+        let (count, node) = (root.count(), root.node);
         let (huge_len, cold_bytes) = (node.huge_len(), node.cold_bytes(layout));
         Ok(Tree { huge_len, cold_bytes, root: node, count, width, order })
     }
@@ -242,7 +243,7 @@ impl Loader<'_> {
             }
         }
         children.shrink_to_fit();
-        let (count, mark) = (children.iter().map(|child| child.count).sum(), children[0].mark);
+        let (count, mark) = (children.iter().map(Child::count).sum(), children[0].mark);
         // Its block lacks the new summaries. It is written again, so the next start reads no leaf.
         let block = if self.demoted == demoted_before { block } else { BlockId::default() };
         Ok(Child::new(Tracked::loaded(block, Node::Branch(children)), count, mark))

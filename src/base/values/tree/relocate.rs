@@ -46,7 +46,7 @@ fn relocate_node(
         Some(Node::Branch(children)) => {
             relocation.vec(children);
             for child in children {
-                relocation.part(child.count, |relocation| {
+                relocation.part(child.count(), |relocation| {
                     relocate_node(&mut child.node, relocation, twin.as_deref_mut());
                 });
             }
@@ -94,7 +94,7 @@ impl Relocatable for Tree {
 impl Relocatable for Child {
     fn relocated(&self, walk: &mut PathCopy<'_, '_>) -> Option<Child> {
         let node = relocated_node(&self.node, walk)?;
-        Some(Child { node, minimum: self.minimum.clone(), ..*self })
+        Some(Child { node, counted: self.counted.clone(), mark: self.mark })
     }
 }
 

@@ -6,7 +6,6 @@
 //! - A large sorted set has each entry in two trees. Two copies of a short entry take less memory
 //!   than the pointers to one copy would, but both trees point to the one leaf of a long entry.
 
-use super::minima::Minimum;
 use super::{Child, Found, Node, Order, Splice, Tree, child_of, join_if_small, shrink_if_sparse};
 use crate::values::page::{Entry, Page, Width, put_field};
 use crate::values::paging::Tracked;
@@ -153,7 +152,7 @@ pub(super) fn splice(leaves: &mut Vec<Child>, at: usize, splice: &Splice<'_>) {
     });
     let (old, place) = (&mut leaves[at], splice.place.clone());
     let changed = match &*old.node {
-        _ if removed == old.count => {
+        _ if removed == old.count() => {
             let changed = usize::from(new.is_some());
             leaves.splice(at..=at, new);
             shrink_if_sparse(leaves);
@@ -175,9 +174,9 @@ pub(super) fn splice(leaves: &mut Vec<Child>, at: usize, splice: &Splice<'_>) {
             };
             // Cut the page at the new entry. A part without entries is removed below.
             page.splice(place.clone(), removed, None, width);
-            old.count = page.as_ref().number_at(place.start, width);
-            old.minimum = Minimum::default();
-            let right = child_of(page.split_off(old.count, place.start), width, order);
+            let count = page.as_ref().number_at(place.start, width);
+            let right = child_of(page.split_off(count, place.start), width, order);
+            old.set_count(count);
             leaves.splice(at + 1..at + 1, new.into_iter().chain([right]));
             3
         }

@@ -31,13 +31,14 @@ fn slice(node: &Tracked<Node>, count: usize, range: Range<usize>, layout: Layout
         Node::Branch(children) if range.len() < count || node.cold_bytes(layout) > 0 => {
             let (mut parts, mut before) = (Vec::new(), 0);
             for child in children {
-                let within = |number: usize| number.saturating_sub(before).min(child.count);
+                let within = |number: usize| number.saturating_sub(before).min(child.count());
                 let part = within(range.start)..within(range.end);
                 if !part.is_empty() {
-                    let (count, node) = (part.len(), slice(&child.node, child.count, part, layout));
+                    let (count, node) =
+                        (part.len(), slice(&child.node, child.count(), part, layout));
                     parts.push(Child::new(node, count, 0));
                 }
-                before += child.count;
+                before += child.count();
             }
             Tracked::new(Node::Branch(parts))
         }
