@@ -279,7 +279,9 @@ impl Machine {
         let bytecode = source::compile(text).map_err(failed)?;
         let lua = self.vm.lua();
         let others_max = self.cache_bytes_max.saturating_sub(bytecode.len());
-        self.cache.shrink(lua, &key, others_max).map_err(|error| error_reply(&error.to_string()))?;
+        self.cache
+            .shrink(lua, &key, others_max)
+            .map_err(|error| error_reply(&error.to_string()))?;
         let function = lua
             .registry_value(globals)
             .and_then(|globals| source::load(lua, &bytecode, name, globals))

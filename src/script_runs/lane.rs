@@ -287,6 +287,18 @@ impl<L> Lane<L> {
         self.attempts.is_slow || self.attempts.delays >= DELAYS_MAX
     }
 
+    /// True if the next unit has a script, and its latest run has taken at least `time`.
+    pub fn has_slow_script(&self, time: Duration) -> bool {
+        let needs_interpreter = |(job, at): (&Job, usize)| {
+            let is_plain = |step: &JobStep| matches!(step, JobStep::Logged(_) | JobStep::Failed(_));
+            !job.steps[job.unit_at(at)].iter().all(is_plain)
+        };
+        self.attempts.is_slow
+            && self.took >= time
+            && self.attempts.elsewhere.is_none()
+            && needs_interpreter(self.next())
+    }
+
     /// The wait of a lane whose turn ends before its next unit.
     pub fn next_turn(&self) -> LaneWait {
         let can_follow = self.next().0.caller.level.rules().has_pipelines;

@@ -21,19 +21,20 @@ use nodesync_base::types::{
     Database, Key, KeyState, Predecessor, QueuePlace, RequestId, SharedQuotas,
 };
 use nodesync_protocol::{JobEnd, JobStep, ReadConsistency};
-use nodesync_service::{RepairWait, Request};
+use nodesync_service::{RepairWait, Request, Ticket};
 use nodesync_store::{ReadWriteSet, StagedWrites, Store};
 
 use super::Scripts;
 use super::claim::Claim;
 use super::host::{BlockedKeys, Blocker, Interrupted, ScriptNode};
 use super::lane::{Lane, LaneId, LaneWait};
+use super::long_runs::RanUnit;
 use super::placement::{Placement, PlacementEvent};
 use super::requests::{
     InFlightRequest, LaunchedUnit, ReadOnlyRound, RequestPurpose, ScriptShell, TentativeResult,
     lanes_of,
 };
-use super::round::{Round, RunConditions, declared_keys};
+use super::round::{Round, RunConditions, SLICE, declared_keys};
 
 /// A round prefetches keys if at least this many lanes wait.
 const PREFETCHED_LANES_MIN: usize = 8;
@@ -57,6 +58,8 @@ struct RoundBatch {
     /// True if the log's time may be too old for one of the jobs: a key may be *overdue*, expired
     /// by this node's clock but not yet by the log's. A *tick* entry advances that time.
     lacks_tick: bool,
+    /// True if the round's only job wants no invalidations for its own changes (NOLOOP).
+    is_no_loop: bool,
     /// The lanes that need a ReadIndex before they run.
     stale: Vec<LaneId>,
     /// The lanes that need a claim of the contended keys.
@@ -83,6 +86,19 @@ impl RoundBatch {
         let headroom = database.and_then(|database| quotas.headroom_of(database));
         headroom.is_some_and(|headroom| round.bytes() as u64 >= headroom)
     }
+
+    /// Adds the next unit of a lane, which has just run. It will travel in the request `ticket`.
+    #[inline]
+    fn add<L>(&mut self, lane: &mut Lane<L>, unit: LaunchedUnit, is_fresh: bool, ticket: Ticket) {
+        let job = lane.next().0;
+        self.has_pipelines |= job.caller.level.rules().has_pipelines;
+        self.forwarded.extend(job.foreign_id());
+        self.is_no_loop |= job.no_loop;
+        self.lacks_read_index |= !is_fresh;
+        self.lacks_tick |= !lane.has_ticked();
+        lane.launch(ticket, unit.bytes);
+        self.ran.push(unit);
+    }
 }
 
 /// The turn of one lane in a round.
@@ -106,7 +122,7 @@ impl<L> Scripts<L> {
         node: &Rc<dyn ScriptNode>,
         shell: &mut dyn ScriptShell,
     ) {
-        let contended = self.contention.keys(now);
+        let contended = self.long_runs.unclaimed(self.contention.keys(now));
         let consistency =
             self.lanes.front().map_or(ReadConsistency::Strong, |lane| lane.next().0.consistency);
         let mut round = Round::new(node, consistency, self.busy(consistency, &contended));
@@ -124,7 +140,6 @@ impl<L> Scripts<L> {
 
         let begun = now;
         let now = node.now();
-        let first = self.requests.all.len();
         if self.lanes.front().is_none() {
             self.requests.begin_delay(now, now.since(begun));
             // A follower's rounds on contended keys wait for the leader or for a claim already. The
@@ -133,6 +148,48 @@ impl<L> Scripts<L> {
                 self.linger.begin(now, now.since(begun), self.lanes.open_jobs);
             }
         }
+        self.send_round(node, shell, round, batch, contended);
+    }
+
+    /// Makes a round of a unit whose long run has ended.
+    pub(super) fn launch_long_unit(
+        &mut self,
+        node: &Rc<dyn ScriptNode>,
+        shell: &mut dyn ScriptShell,
+        RanUnit { unit, round, end, took }: RanUnit,
+    ) {
+        let (now, id) = (node.now(), unit.lane);
+        let (mut round, mut batch) = (Round::attach(node, round), RoundBatch::default());
+        let lane = &mut self.lanes[id];
+        lane.return_next(unit.job);
+        lane.took = took;
+        match end {
+            Ok(end) => {
+                let outcome = round.await_segment();
+                let launched = round.launched(id, outcome, TentativeResult::Staged(end));
+                batch.add(lane, launched, unit.is_fresh, self.requests.next_ticket);
+                let awaits = if lane.has_next() { lane.next_turn() } else { LaneWait::Job };
+                self.lanes.set(id, awaits);
+            }
+            Err(Interrupted::Conflict) => {
+                self.lose_round(now, &node.store(), id, &round, &mut batch);
+            }
+            Err(interrupted) => self.interrupt(&**node, now, id, interrupted, &mut batch),
+        }
+        self.send_round(node, shell, round, batch, Rc::default());
+    }
+
+    /// Makes the requests of a round that has run, and of the lanes that it has turned down.
+    #[inline]
+    fn send_round(
+        &mut self,
+        node: &Rc<dyn ScriptNode>,
+        shell: &mut dyn ScriptShell,
+        round: Round,
+        mut batch: RoundBatch,
+        contended: Rc<[Key]>,
+    ) {
+        let (now, first) = (node.now(), self.requests.all.len());
         let is_large = round.is_large();
         let is_full = round.is_out_of_time(now);
         let reserved = round.take_reserved();
@@ -176,6 +233,7 @@ impl<L> Scripts<L> {
         };
         let mut busy: Vec<BlockedKeys> =
             requests.iter().filter(|request| !request.keys.is_empty()).map(keys_of).collect();
+        busy.extend(self.long_runs.claimed());
         if self.claim.is_none() && !contended.is_empty() {
             // A node has one claim at a time.
             let claim =
@@ -228,6 +286,9 @@ impl<L> Scripts<L> {
             if !mem::take(&mut is_first) && must_wait {
                 break;
             }
+            if self.lanes.queue.is_contested() {
+                self.long_runs.note_rival(now);
+            }
             let id = self.lanes.take_front();
             if has_long_claim {
                 // Other writers have waited for this run, so it happens however late the claim was
@@ -255,27 +316,54 @@ impl<L> Scripts<L> {
             }
             let is_alone = is_drained && batch.ran.is_empty();
             let Some(is_successor) = self.order(id, round, batch) else { continue };
-            self.predict(id, &**node, round);
-            let mut turn = LaneTurn { lane: id, now, is_alone, is_successor, declared: None };
-            let result = self.take_turn(node, round, batch, &mut turn);
-            self.lanes[id].took = turn.now.since(now);
-            now = turn.now;
-            match result {
-                Ok(awaits) => self.lanes.set(id, awaits),
-                Err(Interrupted::Conflict) => self.lose_round(now, &node.store(), id, round, batch),
-                Err(Interrupted::Busy(Blocker::Claim))
-                    if self.placement(now, &**node, id, PlacementEvent::ContendedKey)
-                        == Placement::Leader =>
-                {
-                    self.await_delegation(id, batch);
-                }
-                Err(Interrupted::Cold(at, miss)) => self.take_miss(&**node, id, at, *miss),
-                Err(interrupted) => self.interrupt(&**node, now, id, interrupted, batch),
-            }
+            let turn = LaneTurn { lane: id, now, is_alone, is_successor, declared: None };
+            now = self.serve(node, round, batch, turn);
             if is_single {
                 break;
             }
         }
+    }
+
+    /// Gives a lane its turn, and lets the lane wait for its next one. Returns the time afterwards.
+    #[inline]
+    fn serve(
+        &mut self,
+        node: &Rc<dyn ScriptNode>,
+        round: &mut Round,
+        batch: &mut RoundBatch,
+        mut turn: LaneTurn,
+    ) -> Now {
+        let (id, begun) = (turn.lane, turn.now);
+        let user = self.lanes[id].user;
+        let users_turn = self.long_runs.begin_turn(begun, user);
+        if users_turn.is_shared && self.lanes[id].has_slow_script(SLICE) {
+            if turn.is_successor {
+                // A long run sees only the store, so the client's earlier writes must be there.
+                self.lanes.set(id, LaneWait::Answers);
+            } else {
+                self.begin_long_unit(begun, id);
+            }
+            return begun;
+        }
+        round.set_turn(Some(users_turn));
+        self.predict(id, &**node, round);
+        let result = self.take_turn(node, round, batch, &mut turn);
+        let (now, took) = (turn.now, turn.now.since(begun));
+        self.lanes[id].took = took;
+        match result {
+            Ok(awaits) => self.lanes.set(id, awaits),
+            Err(Interrupted::Conflict) => self.lose_round(now, &node.store(), id, round, batch),
+            Err(Interrupted::Busy(Blocker::Claim))
+                if self.placement(now, &**node, id, PlacementEvent::ContendedKey)
+                    == Placement::Leader =>
+            {
+                self.await_delegation(id, batch);
+            }
+            Err(Interrupted::Cold(at, miss)) => self.take_miss(&**node, id, at, *miss),
+            Err(interrupted) => self.interrupt(&**node, now, id, interrupted, batch),
+        }
+        self.lanes.queue.charge(user, took);
+        now
     }
 
     fn await_delegation(&mut self, id: LaneId, batch: &mut RoundBatch) {
@@ -357,8 +445,7 @@ impl<L> Scripts<L> {
             let (job, at) = lane.next();
             let is_full = !round.takes(job, turn.now) || batch.nears_quota(lane, round);
             if is_full || at == 0 && (is_single || lane.is_single()) {
-                let can_follow = job.caller.level.rules().has_pipelines;
-                return Ok(if can_follow { LaneWait::Turn } else { LaneWait::Stop });
+                return Ok(lane.next_turn());
             }
             turn.is_alone &= at > 0;
         }
@@ -375,8 +462,6 @@ impl<L> Scripts<L> {
         let is_fresh = lane.is_fresh() && !turn.is_successor;
         let elsewhere = lane.attempts.elsewhere;
         let (job, at) = lane.begin_next(turn.now);
-        let level = job.caller.level;
-        let forwarded = job.foreign_id();
         let (outcome, result) = if matches!(job.steps.get(at), Some(JobStep::Logged(_))) {
             let mut is_declared = |key: &[u8]| {
                 lane.stages_writes
@@ -396,13 +481,8 @@ impl<L> Scripts<L> {
             };
             (round.await_segment(), TentativeResult::Staged(end))
         };
-        batch.has_pipelines |= level.rules().has_pipelines;
-        batch.forwarded.extend(forwarded);
-        batch.lacks_read_index |= !is_fresh;
-        batch.lacks_tick |= !lane.has_ticked();
         let unit = round.launched(turn.lane, outcome, result);
-        lane.launch(self.requests.next_ticket, unit.bytes);
-        batch.ran.push(unit);
+        batch.add(lane, unit, is_fresh, self.requests.next_ticket);
         Ok(())
     }
 
@@ -415,9 +495,12 @@ impl<L> Scripts<L> {
         why: Interrupted,
         batch: &mut RoundBatch,
     ) {
+        if matches!(why, Interrupted::Preempted) {
+            self.long_runs.note_rival(now);
+        }
         let lane = &mut self.lanes[id];
         let is_idle = lane.in_flight().is_none();
-        lane.attempts.is_slow |= matches!(why, Interrupted::Slow);
+        lane.attempts.is_slow |= matches!(why, Interrupted::Slow | Interrupted::Preempted);
         match why {
             Interrupted::Conflict | Interrupted::Cold(..) | Interrupted::Suspended(_) => {
                 unreachable!("the caller takes those, and this engine suspends no script")
@@ -443,6 +526,7 @@ impl<L> Scripts<L> {
                 self.lanes.set(id, LaneWait::Answers);
             }
             Interrupted::Busy(Blocker::Claim) => batch.claiming.push(id),
+            Interrupted::Busy(Blocker::LongRun) => self.long_runs.block(id),
             Interrupted::Busy(Blocker::Request(ticket)) => {
                 let request = self.requests.find(ticket).expect("no answer comes during a round");
                 // Later rounds may write the key again before this request is answered.
@@ -463,7 +547,7 @@ impl<L> Scripts<L> {
                 lane.attempts.is_repair_overdue = !lane.attempts.repair.goes_on(now);
                 self.awaiting_repair.push((id, now + RepairWait::PAUSE));
             }
-            Interrupted::Slow => self.lanes.resume(&[id]),
+            Interrupted::Slow | Interrupted::Preempted => self.lanes.resume(&[id]),
         }
     }
 
@@ -587,5 +671,6 @@ impl<L> Scripts<L> {
         request.follows = mem::take(&mut batch.follows);
         request.sources = set.sources;
         request.claim = claim;
+        request.is_no_loop = batch.is_no_loop;
     }
 }

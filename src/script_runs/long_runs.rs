@@ -234,6 +234,7 @@ impl LongRuns {
     }
 
     /// These sorted keys without those of that claim. A further claim of them would wait for it.
+    #[inline]
     pub fn unclaimed(&self, keys: Rc<[Key]>) -> Rc<[Key]> {
         let Some(held) = &self.claim else { return keys };
         keys.iter().filter(|key| held.keys.binary_search(key).is_err()).cloned().collect()
@@ -312,11 +313,7 @@ impl<L> Scripts<L> {
 
     /// Goes on with the long runs that have ended, and begins those that have waited for a runner.
     #[cold]
-    pub(super) fn end_long_runs(
-        &mut self,
-        node: &Rc<dyn ScriptNode>,
-        shell: &mut dyn ScriptShell,
-    ) {
+    pub(super) fn end_long_runs(&mut self, node: &Rc<dyn ScriptNode>, shell: &mut dyn ScriptShell) {
         for LongRunEnd { runner, user, result } in mem::take(&mut self.long_runs.ended) {
             self.long_runs.is_busy[runner] = false;
             self.lanes.queue.unpause(user);

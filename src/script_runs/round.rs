@@ -35,7 +35,9 @@ use nodesync_protocol::{
     AuditEvent, AuditKind, Caller, ForwardedEnd, Job, JobEnd, JobStep, MonitorLine, Permits,
     ReadConsistency, Reply, ScriptCall, ScriptConn, script_reply,
 };
-use nodesync_store::{NewText, OptimisticTransaction, ReadWriteSet, Savepoint, StagedWrites, Store};
+use nodesync_store::{
+    NewText, OptimisticTransaction, ReadWriteSet, Savepoint, StagedWrites, Store,
+};
 
 use self::invocation::Callee;
 use super::host::{
@@ -142,7 +144,15 @@ impl Round {
         let Workspace { transaction, result_bytes, memory, shown, audited, .. } =
             self.into_workspace();
         let reserved = memory.reserved;
-        DetachedRound { transaction, consistency, savepoint, result_bytes, reserved, shown, audited }
+        DetachedRound {
+            transaction,
+            consistency,
+            savepoint,
+            result_bytes,
+            reserved,
+            shown,
+            audited,
+        }
     }
 
     /// Goes on with a round that another thread has run. It takes no further job.
@@ -639,7 +649,8 @@ impl Round {
 
     /// True if a new text of the caller, which adds `len` bytes, fits into `maxmemory-scripts`.
     fn admits_script(&self, caller: &Caller, sha: &[u8], len: usize) -> bool {
-        let text = NewText { user: caller.user_name(), sha, len, bytes_max: caller.script_bytes_max() };
+        let text =
+            NewText { user: caller.user_name(), sha, len, bytes_max: caller.script_bytes_max() };
         self.with(|it| it.transaction.admits_script(text))
     }
 

@@ -862,7 +862,7 @@ fn send_response(cx: &mut Context<'_>, origin: Origin, mut body: Body, may_wait:
     if weight > cx.settings.response_bytes_max {
         body.shorten_to(cx.settings.response_bytes_max, Failure::TooLongToForward);
     }
-    downgrade(cx.hints, &cx.node.store(), &mut body);
+    downgrade(cx.hints, cx.node.store(), &mut body);
     let is_misrouted = |outcome: &Outcome| match outcome {
         Outcome::Failed(failure) => failure.needs_transaction(),
         outcome => matches!(outcome, Outcome::Elsewhere(_)),

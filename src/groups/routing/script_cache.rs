@@ -118,7 +118,8 @@ impl ScriptCache {
         }
         let mut groups = all_groups(cx);
         groups.retain(|group| *group != cx.hints.own() && cx.hints.rules(*group).shares_scripts);
-        let number = self.wait(WaitingJob::new(reply_to.clone(), JobEnd::Elsewhere(job), groups.len()));
+        let number =
+            self.wait(WaitingJob::new(reply_to.clone(), JobEnd::Elsewhere(job), groups.len()));
         for group in groups {
             let call = Call::Scripts(names.iter().cloned().collect());
             cx.call(group, call, Purpose::Scripts(number), cx.after(WAIT_MAX));
@@ -185,7 +186,8 @@ impl ScriptCache {
         // A group that misses a text can fetch it later. A group that misses a flush would keep
         // serving flushed scripts, so wait longer.
         let deadline = if flushes.is_empty() { cx.after(WAIT_MAX) } else { cx.deadline() };
-        let job = WaitingJob { flushes, eval_bytes, ..WaitingJob::new(reply_to, end, groups.len()) };
+        let job =
+            WaitingJob { flushes, eval_bytes, ..WaitingJob::new(reply_to, end, groups.len()) };
         let number = self.wait(job);
         let commands = commands.into();
         for group in groups {

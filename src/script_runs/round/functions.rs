@@ -100,7 +100,8 @@ impl Round {
                 (Reply::Unserved(Rejected::ReadOnly.into()), 0)
             }
             step => {
-                let mut draft = LibraryDraft { changes: Vec::new(), result: Arc::clone(&libraries) };
+                let mut draft =
+                    LibraryDraft { changes: Vec::new(), result: Arc::clone(&libraries) };
                 match self.draft(engine, step, caller, &mut draft) {
                     Ok(_) if !self.admits_libraries(caller, &libraries, &draft.result) => {
                         self.with(|it| it.check_fresh())?;

@@ -111,7 +111,16 @@ impl SpeculativeRun {
         if ends.len() == client_parts.len() && !branches.has_guessed() {
             messages.iter().for_each(|(level, message)| self.round.node.log(*level, message));
         }
-        Speculation { client_parts, branches, scripts_max, is_fresh, is_stale, ends, took, is_preempted }
+        Speculation {
+            client_parts,
+            branches,
+            scripts_max,
+            is_fresh,
+            is_stale,
+            ends,
+            took,
+            is_preempted,
+        }
     }
 
     /// Begins or resumes a job. Returns its result, unless it is suspended or interrupted.

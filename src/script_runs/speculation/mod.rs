@@ -94,7 +94,16 @@ impl Speculation {
         scripts_max: usize,
     ) -> Speculation {
         let (is_fresh, is_stale, ends, took, is_preempted) = Default::default();
-        Speculation { client_parts, branches, scripts_max, is_fresh, is_stale, ends, took, is_preempted }
+        Speculation {
+            client_parts,
+            branches,
+            scripts_max,
+            is_fresh,
+            is_stale,
+            ends,
+            took,
+            is_preempted,
+        }
     }
 
     /// The user whose time pays for the runs: that of the first job.

@@ -71,7 +71,7 @@ impl Connection {
             is_transaction: run.scripts.watched.is_some(),
             watched: run.scripts.watched.clone().unwrap_or_default(),
             tracks_keys: run.scripts.tracks_keys,
-            no_loop: !run.keys.written.is_empty(),
+            no_loop: run.scripts.no_loop,
             request_bytes: self.long.reserved_bytes(),
             publish_barrier: if follows_message { Some(0) } else { own_message },
             ..job

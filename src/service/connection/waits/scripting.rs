@@ -7,6 +7,7 @@ use nodesync_protocol::{Job, JobEnd, JobHandle, RunKeys};
 
 use super::writing::count_out_of_memory;
 use crate::completion::ClientAnswer;
+use crate::connection::caching::track_reads;
 use crate::connection::runs::phase::SentAs;
 use crate::connection::{Connection, Next};
 use crate::forwarding::forwarded::ForwardedRequest;
@@ -78,8 +79,8 @@ impl JobWait {
                 count_out_of_memory(view, outcomes);
                 if self.is_forwarded {
                     conn.note_forwarded();
-                } else if conn.has_tracked_writes() {
-                    // A job with such writes shares its entries with no other client.
+                } else if conn.run().scripts.no_loop {
+                    // Such a job shares its entries with no other client.
                     conn.own_changes.get_or_insert_default().extend(entry.map(ChangeSource::Entry));
                 }
                 if !read.is_empty() {
@@ -97,8 +98,11 @@ impl JobWait {
 
 /// Gives a job to the script thread. `keys` are the tracked keys of the job's run.
 pub(crate) fn submit(view: &impl NodeView, job: Job, keys: &RunKeys) -> JobHandle {
-    if !keys.are_none() {
-        view.track(keys);
+    // Any other job shares its entry, so NOLOOP cannot tell its changes from other clients'.
+    if job.no_loop {
+        view.track(keys)
+    } else {
+        track_reads(view, keys)
     }
     let handle = job.handle.clone();
     view.submit(job);
