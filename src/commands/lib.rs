@@ -46,6 +46,7 @@ mod json;
 mod keys;
 mod lists;
 mod operation;
+mod polls;
 mod pops;
 mod portable_shapes;
 mod prelude;
@@ -67,6 +68,7 @@ mod timing;
 mod top_k;
 
 pub use operation::*;
+pub use polls::Poll;
 pub use timing::{Fingerprint, TIMED_TRANSACTION_BYTES};
 
 // A new operation needs its name here and nowhere else. This list makes `Command`, `Edit` and

@@ -104,7 +104,7 @@ pub use framing::windows::WindowWriter;
 pub use nodesync_commands::table::{PortableShape, Reply};
 pub use replicated::{ReplicationTranslator, TranslatedCommand};
 pub use script_calls::caller::{CallTarget, Caller, Permits, ScriptConn};
-pub use script_calls::forward::{DelegatedJob, ForwardedEnd, ReplyShapes};
+pub use script_calls::forward::{DelegatedJob, ForwardedEnd, KeyVersions, ReplyShapes};
 pub use script_calls::items::call_reply;
 pub use script_calls::job::{Job, JobEnd, JobHandle, JobPredecessor, ReadConsistency};
 pub use script_calls::values::{result_bytes, script_reply};

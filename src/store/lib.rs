@@ -225,6 +225,7 @@ pub use loading::look_ahead::LookAhead;
 pub use loading::preload::Loads;
 pub use loading::promises::{Promise, Promises};
 pub use measure::StoreMemory;
+pub use metadata::script_bound::NewText;
 pub use metadata::scripts::SharedScripts;
 pub use metadata::{
     MetadataSnapshot, SharedMetadata, brings_users, completes_metadata, downgrade_metadata,

@@ -50,7 +50,7 @@
 //! | | memory quotas of databases |
 //! | | followers report the index that they have applied; empty polls stay out of the log |
 //! | | the work of XREADGROUP CLAIM counts only the pending entries that it meets |
-//! | | a forwarded script returns the states of its keys, for NOLOOP
+//! | | a forwarded script returns the states of its keys, for NOLOOP |
 //!
 //! **Levels up to [`Level::RELEASED`] are frozen:** their bytes and the results of their entries
 //! never change. All work for the coming release shares the next level. Each addition gets a few
@@ -200,6 +200,9 @@ impl Level {
 
     /// A read finds that a consumer would get nothing, and a later entry notes that it was seen.
     pub const EMPTY_POLLS: Level = Level(11);
+
+    /// A forwarded script returns the states of its keys.
+    pub const KEY_STATES: Level = Level(11);
 
     /// A database may have a memory quota.
     pub const QUOTAS: Level = Level(11);
@@ -475,7 +478,7 @@ rules! {
     discounts_long_members: Level(11),
 
     /// A forwarded script returns the states of its keys, if its client has asked for NOLOOP.
-    returns_key_states: Level(11),
+    returns_key_states: Level::KEY_STATES,
 
     /// The tombstones of a swap in place must fit into each process with their tables.
     counts_tables_of_swap: Level(11),

@@ -82,7 +82,7 @@ pub use rights::{
 pub use search::variant;
 pub use search_call::{SearchCall, SearchQuery};
 pub(super) use sentinel::{check_port, is_open_for_discovery};
-pub use slot_rules::{needs_slot, take_slot};
+pub use slot_rules::{needs_slot, take_ordinary_slot, take_slot};
 pub use spec::{
     CommandSpec, CommandSpecExt, Handler, HandlerResponse, TransactionStep, WITH_WORDS,
     without_mode,

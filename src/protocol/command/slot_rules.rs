@@ -83,6 +83,18 @@ pub fn take_slot(conn: &mut ConnState, spec: &CommandSpec, table: Table) -> Resu
     conn.log_in_within(user, headroom).map_err(|refusal| conn.refuse_slot(&refusal))
 }
 
+/// Takes a slot for a request that is too long to show its command, if the connection lacks one.
+///
+/// # Errors
+/// The last reply of the connection.
+pub fn take_ordinary_slot(conn: &mut ConnState) -> Result<(), Reply> {
+    if !conn.lacks_slot() {
+        return Ok(());
+    }
+    let user = conn.profile.user.clone();
+    conn.log_in_within(user, Headroom::default()).map_err(|refusal| conn.refuse_slot(&refusal))
+}
+
 /// The headroom of an operator's login.
 fn login_headroom(user: &AclUser, conn: &ConnState) -> Headroom {
     Headroom { node: if is_anonymous(user, conn) { 0 } else { SPARE_FOR_LOGINS }, user: 0 }

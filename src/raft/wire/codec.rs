@@ -131,16 +131,16 @@ pub(super) fn put_content(envelope: &Envelope, out: &mut Vec<u8>, share: Share<'
             share_writes(writes, out, share);
         }
         Message::Campaign => head(out, kind::CAMPAIGN, term),
-        Message::FetchState { index } => {
-            head(out, kind::FETCH_STATE, term);
-            out.put_u64_le(*index);
-        }
+        Message::FetchState { index } => with_index(out, kind::FETCH_STATE, term, *index),
         Message::FetchRefused => head(out, kind::FETCH_REFUSED, term),
-        Message::ReportApplied { index } => {
-            head(out, kind::REPORT_APPLIED, term);
-            out.put_u64_le(*index);
-        }
+        Message::ReportApplied { index } => with_index(out, kind::REPORT_APPLIED, term, *index),
     }
+}
+
+/// Appends a message whose only field is an index.
+fn with_index(out: &mut Vec<u8>, kind: u8, term: u64, index: u64) {
+    head(out, kind, term);
+    out.put_u64_le(index);
 }
 
 fn put_stamp_requests(out: &mut Vec<u8>, requests: &[(RequestId, Writes)], share: Share<'_>) {

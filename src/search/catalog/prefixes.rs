@@ -36,12 +36,12 @@ impl Prefixes {
         let mut rest = up_to(&self.0[..], key);
         iter::from_fn(move || {
             loop {
-                steps::count(1);
                 let ((prefix, name), before) = rest.split_last()?;
                 if key.starts_with(prefix) {
                     rest = before;
                     return Some(name);
                 }
+                steps::count(1);
                 // The key's remaining prefixes sort before this one, so it begins with them too.
                 let shared = iter::zip(key, &prefix[..]).take_while(|(own, other)| own == other);
                 rest = up_to(before, &key[..shared.count()]);

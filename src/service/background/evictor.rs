@@ -127,7 +127,7 @@ impl Evictor {
                 self.evict(pressure, store, is_idle)
             }
             _ => {
-                // Each replica notes the writes that wait. They are long gone when it comes to lead.
+                // Each replica notes the writes that wait. They have ended before it leads.
                 if store.has_quotas() {
                     Database::all().for_each(|database| _ = store.quotas().take_wanted(database));
                 }

@@ -163,6 +163,8 @@ pub struct Connection {
 
     /// True once the client has sent an eventual write.
     has_stamped: bool,
+    /// True if the latest write has found nothing, like an idle worker's pop (`waits/polling`).
+    has_polled_in_vain: bool,
     /// The client's place in the queue for working memory.
     memory_place: QueuePlace,
     cold_replies: ColdReplyWaits,
@@ -240,6 +242,7 @@ impl Connection {
             own_changes: None,
             uncached: Vec::new(),
             has_stamped: false,
+            has_polled_in_vain: false,
             memory_place: QueuePlace::default(),
             cold_replies: ColdReplyWaits::default(),
         }

@@ -30,6 +30,7 @@ pub struct ParkedConnection {
     launched: Now,
     is_by_hand: bool,
     has_stamped: bool,
+    has_polled_in_vain: bool,
 }
 
 impl Connection {
@@ -60,6 +61,7 @@ impl Connection {
             launched: self.launched,
             is_by_hand: self.is_by_hand,
             has_stamped: self.has_stamped,
+            has_polled_in_vain: self.has_polled_in_vain,
         })
     }
 
@@ -95,6 +97,7 @@ impl ParkedConnection {
         connection.launched = self.launched;
         connection.is_by_hand = self.is_by_hand;
         connection.has_stamped = self.has_stamped;
+        connection.has_polled_in_vain = self.has_polled_in_vain;
         connection
     }
 }

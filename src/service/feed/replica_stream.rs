@@ -438,8 +438,11 @@ mod tests {
     #[test]
     fn a_stream_ends_within_the_transaction_that_a_replica_could_not_repeat() {
         for (requests, reason) in [
-            ("SET a 2 ; JSON.SET doc $ 1", "doc: its change json.set is outside"),
-            ("HSET h f v ; HEXPIRE h 9 FIELDS 1 f", "h: the expiries of its fields"),
+            ("SET a 2 ; JSON.SET doc $ 1", "'doc' in database 0: its change json.set is outside"),
+            (
+                "HSET h f v ; HEXPIRE h 9 FIELDS 1 f",
+                "'h' in database 0: the expiries of its fields",
+            ),
         ] {
             let (bytes, end) = stream(&feed_of(&["SET a 1", requests, "SET a 3"]), 0, 100);
             assert_eq!(transactions(&bytes), ["SET"]);

@@ -29,7 +29,7 @@
 
 use std::collections::BTreeSet;
 
-use nodesync_base::types::{Failure, Outcome};
+use nodesync_base::types::{Database, Failure, Outcome, Rejected};
 use nodesync_commands::{Command, CostFlags, Estimate, Sizes};
 
 use super::capacity::Capacity;
@@ -40,7 +40,6 @@ use super::keyspace::BatchKeyspace;
 use super::linked_keys::may_recompute_long;
 use super::load_limit::LoadBytes;
 use super::queue_bound::queue_bound;
-use super::quota::QuotaRefusal;
 use super::work_budget::WorkBudget;
 
 /// The most growth for each byte of a command that does not amplify. An HSET of 20 bytes may make a
@@ -119,6 +118,24 @@ pub(crate) enum Refusal {
     EntryIsFull,
     /// It would pass the quota of a database.
     Quota(QuotaRefusal),
+}
+
+/// Why a quota keeps a write from running.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum QuotaRefusal {
+    OverQuota(Database),
+    /// The write fits once this database has evicted keys.
+    AwaitsEviction(Database),
+}
+
+impl QuotaRefusal {
+    /// The outcome of refused effects. `retry` is the outcome that makes their node run them again.
+    pub fn outcome_or(self, retry: Outcome) -> Outcome {
+        match self {
+            QuotaRefusal::OverQuota(database) => Rejected::OverQuota(database).into(),
+            QuotaRefusal::AwaitsEviction(_) => retry,
+        }
+    }
 }
 
 /// Whether a write stays within the hard limit, as far as its kind tells.

@@ -9,12 +9,11 @@ use nodesync_base::types::{
 };
 use nodesync_commands::{ChangeUser, Command, Foreign, LoadUsers, Records, Scripted};
 
-use super::admission::{Fit, Refusal, WriteAdmission};
+use super::admission::{Fit, QuotaRefusal, Refusal, WriteAdmission};
 use super::allocation_check::admit_command;
 use super::entry_limits::EntryLimits;
 use super::keyspace::BatchKeyspace;
 use super::purpose::{Origin, Purpose};
-use super::quota::QuotaRefusal;
 use super::settings::{declare_policy, declare_setting, set_policy, set_quotas};
 use crate::Store;
 use crate::accounting::keyspace::Accounting;

@@ -100,7 +100,7 @@ impl Batch<'_> {
             Scripted::Load { sha, text, is_kept } => {
                 Arc::make_mut(&mut self.store.scripts.write()).load(sha, text, *is_kept);
             }
-            Scripted::Flush => *self.store.scripts.write() = Arc::default(),
+            Scripted::Flush => self.store.scripts.flush(),
         }
         Ok(Outcome::Done)
     }

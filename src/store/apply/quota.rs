@@ -18,10 +18,10 @@
 use std::borrow::Borrow;
 use std::collections::BTreeMap;
 
-use nodesync_base::types::{Database, Outcome, Quota, Rejected};
+use nodesync_base::types::{Database, Quota, Rejected};
 use nodesync_commands::{Command, Estimate};
 
-use super::admission::{ESTIMATE_SLACK_BYTES, GROWTH_PER_BYTE};
+use super::admission::{ESTIMATE_SLACK_BYTES, GROWTH_PER_BYTE, QuotaRefusal};
 use super::capacity::COPIES_MIN;
 use super::dry_run::dry_run_within;
 use super::keep_ahead::as_applied;
@@ -34,24 +34,6 @@ const DRY_RUN_FACTOR: u64 = 4;
 
 /// The bytes that writes add to each database.
 pub(crate) type GrowthByDatabase = BTreeMap<Database, u64>;
-
-/// Why a quota keeps a write from running.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum QuotaRefusal {
-    OverQuota(Database),
-    /// The write fits once this database has evicted keys.
-    AwaitsEviction(Database),
-}
-
-impl QuotaRefusal {
-    /// The outcome of refused effects. `retry` is the outcome that makes their node run them again.
-    pub fn outcome_or(self, retry: Outcome) -> Outcome {
-        match self {
-            QuotaRefusal::OverQuota(database) => Rejected::OverQuota(database).into(),
-            QuotaRefusal::AwaitsEviction(_) => retry,
-        }
-    }
-}
 
 /// A quota, and the state of its database.
 #[derive(Clone, Copy)]

@@ -4,6 +4,7 @@
 //! take a copy (`copy.rs`), which gossip brings them.
 
 mod copy;
+pub mod script_bound;
 pub mod scripts;
 
 use std::ops::RangeBounds;

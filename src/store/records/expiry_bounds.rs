@@ -106,9 +106,7 @@ impl ExpiryBounds {
             self.0 = None;
         } else if let Some((record, expiry)) = expiring {
             let bucket = map.bucket_of(record.key()).expect("the record was just put in");
-            if std::env::var_os("TMP_PLANT").is_none() {
-                tree.lower(bucket / BLOCK_BUCKETS, expiry);
-            }
+            tree.lower(bucket / BLOCK_BUCKETS, expiry);
         }
         replaced
     }

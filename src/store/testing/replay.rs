@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use nodesync_base::codec::{BorrowedForm, Malformed, Reader};
 use nodesync_base::types::{Database, ExpireWhen, Expiry, Record};
-use nodesync_commands::table::{Args, Parser};
+use nodesync_commands::table::{Args, Parser, Row};
 use nodesync_commands::{
     Command, Del, Edit, Event, Expire, FlushAll, FlushDb, Propagation, ROWS, Restore, Set, When,
 };
@@ -70,7 +70,9 @@ pub fn with_parsed<T>(words: &[&[u8]], see: impl FnOnce(Command<'_>) -> T) -> Re
     let (request, spans) = Args::join(words).ok_or(Malformed("request"))?;
     let args = Args::new(&request, &spans);
     let mut rows = ROWS.iter().copied().flatten().copied().flatten();
-    let row = rows.find(|row| row.takes(args.count()) && args.is(0, row.name));
+    let is_named = |name: &str| name.split('|').enumerate().all(|(at, word)| args.is(at, word));
+    let is_command = |row: &&Row| matches!(row.handler, Parser::Store(_));
+    let row = rows.find(|row| is_command(row) && row.takes(args.count()) && is_named(row.name));
     let Some(Parser::Store(parse)) = row.map(|row| row.handler) else {
         return Err(Malformed("name of a command"));
     };

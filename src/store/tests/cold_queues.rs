@@ -31,7 +31,7 @@ fn count(node: &Node) -> usize {
 #[test]
 fn a_fast_consumer_finds_its_next_burst_in_memory() {
     let adds = (1..1_500).map(|it| format!("XADD k {it}-1 f {};", element(it)));
-    let stream = spilled(&(String::from_iter(adds) + "xgroup|create create k g 0"));
+    let stream = spilled(&(String::from_iter(adds) + "XGROUP CREATE k g 0"));
     let delivery = "XREADGROUP GROUP g c COUNT 100 STREAMS k >".to_string();
     for (mut node, burst) in [(long_list(), ["LPOP k"; 100].join(";")), (stream, delivery)] {
         for round in 0..10 {

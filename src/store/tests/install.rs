@@ -33,7 +33,7 @@ const REQUESTS: [&str; 20] = [
     "sort l get h*->f store sorted",
     "xadd s maxlen 90 * field value",
     "xadd s * other value",
-    "xgroup|create create s g 0",
+    "XGROUP CREATE s g 0",
     "xreadgroup group g c count 1 streams s >",
     "xautoclaim s g d 20 0",
     "pexpire s 200",

@@ -344,7 +344,7 @@ fn a_write_whose_values_find_no_memory_is_answered_unknown_as_a_whole() {
             requests::run(&mut writer, &format!("XADD {entry} f {value}"));
         }
         for group in ["s old", "s new", "t new", "u new"] {
-            requests::run(&mut writer, &format!("xgroup|create create {group} 0"));
+            requests::run(&mut writer, &format!("XGROUP CREATE {group} 0"));
         }
         requests::run(&mut writer, "XREADGROUP GROUP old former STREAMS s >");
         writer.store().working_memory().set_gauge(Box::new(|| FreeMemory::exactly(0)));

@@ -30,6 +30,7 @@ mod model;
 mod optimistic;
 mod overlay;
 mod page_copies;
+mod quotas;
 mod repeats;
 mod sketches;
 mod snapshot;

@@ -395,7 +395,7 @@ fn numbered(request: &str) -> String {
 fn no_chain_of_edits_tears_the_state() {
     let list = numbered("RPUSH q %");
     let set = numbered("SADD q %");
-    let stream = numbered("XADD q 1-# f %") + "; xgroup|create create q g 0";
+    let stream = numbered("XADD q 1-# f %") + "; XGROUP CREATE q g 0";
     let cases = [
         (&list, numbered("LPOP q"), true),
         (&list, numbered("RPOP q; INCR n"), true),
@@ -466,8 +466,7 @@ fn a_promised_entry_never_runs_and_leaves_the_node_only_as_a_void_one() {
 
 #[test]
 fn the_plan_of_a_delivery_reads_no_page_to_find_its_group() {
-    let (node, _) =
-        with_broken_page(&(numbered("XADD q 1-# f %") + "; xgroup|create create q g 1-200"));
+    let (node, _) = with_broken_page(&(numbered("XADD q 1-# f %") + "; XGROUP CREATE q g 1-200"));
     let store = node.writer.store();
     let commands = encoded("XREADGROUP GROUP g c STREAMS q >");
     node.take_reads();

@@ -20,7 +20,7 @@ impl Raft {
             // Older programs cannot be asked, but they need not wait for the broadcast either.
             for (peer, progress) in &mut leader.progress {
                 progress.commit_wanted = progress.commit_wanted.max(index);
-                effects.pull.insert(*peer);
+                effects.pull.push(*peer);
             }
             return;
         }

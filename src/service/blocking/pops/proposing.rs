@@ -124,7 +124,8 @@ impl<L> WaitingPops<L> {
         }
         let times = [
             of_loads,
-            (!self.ready_keys.is_empty()).then_some(Now(0)),
+            (!self.ready_keys.is_empty() || !self.joined_streams.is_empty()).then_some(Now(0)),
+            self.empty_polls.due_at().filter(|_| !self.has_batch()),
             (!self.returns.is_empty() && !self.has_batch()).then_some(self.return_at),
             self.reservations.due_at(),
             self.queues.first_idle_at(),
@@ -155,6 +156,10 @@ impl<L> WaitingPops<L> {
         if now >= self.return_at && !self.has_batch() {
             self.propose_returns(context, &mut work);
         }
+        if self.empty_polls.due_at().is_some_and(|at| at <= now) && !self.has_batch() {
+            self.propose_touches(context, &mut work);
+        }
+        self.look_at_joined_streams(context);
         if self.reservations.due_at().is_some_and(|at| at <= now) {
             self.ready_keys.append(&mut self.reservations.take_deferred());
         }
@@ -171,20 +176,55 @@ impl<L> WaitingPops<L> {
 
     /// Proposes or forwards the commands that put elements back.
     fn propose_returns(&mut self, context: PopContext<'_>, work: &mut PopWork) {
-        let (mut returns, mut bytes) = (Vec::new(), 0);
+        self.propose_all(context, |pops| pops.returns.pop_front(), PendingRequest::Returns, work);
+    }
+
+    /// Proposes or forwards the commands that note the empty polls of consumers.
+    fn propose_touches(&mut self, context: PopContext<'_>, work: &mut PopWork) {
+        let next = |pops: &mut Self| pops.empty_polls.take_command(context.now).map(Bytes::from);
+        self.propose_all(context, next, |_| PendingRequest::Touches, work);
+    }
+
+    /// Makes a batch of the commands that `next` yields, and forwards those of other groups.
+    fn propose_all(
+        &mut self,
+        context: PopContext<'_>,
+        mut next: impl FnMut(&mut Self) -> Option<Bytes>,
+        pending: fn(Vec<Bytes>) -> PendingRequest,
+        work: &mut PopWork,
+    ) {
+        let (mut own, mut bytes) = (Vec::new(), 0);
         while bytes < REQUEST_BYTES
-            && let Some(command) = self.returns.pop_front()
+            && let Some(command) = next(self)
         {
             bytes += command.len();
             if context.is_refused(&command) {
-                self.forward(&command, PendingRequest::Returns(vec![command.clone()]), work);
+                self.forward(&command, pending(vec![command.clone()]), work);
             } else {
-                returns.push(command);
+                own.push(command);
             }
         }
-        if !returns.is_empty() {
-            self.load_batch(context, returns.concat().into(), work);
-            self.under_way.insert(BATCH, PendingRequest::Returns(returns));
+        if !own.is_empty() {
+            self.load_batch(context, own.concat().into(), work);
+            self.under_way.insert(BATCH, pending(own));
+        }
+    }
+
+    /// Marks the streams as ready that may have entries for the clients that have just blocked.
+    fn look_at_joined_streams(&mut self, context: PopContext<'_>) {
+        for (key, awaited) in mem::take(&mut self.joined_streams) {
+            if !self.queues.by_key().contains_key(&key) {
+                continue;
+            }
+            let count = || available(&key, &awaited, &|command| context.read(command));
+            let is_own = !context.is_remote(&key);
+            match is_own.then(|| cold::without_reads(count)).flatten().flatten() {
+                Some(Availability::Elements(0)) => {}
+                Some(Availability::ClaimableAfter(delay)) => {
+                    self.queues.expect_idle(&key, context.now + delay);
+                }
+                _ => _ = self.ready_keys.insert(key),
+            }
         }
     }
 

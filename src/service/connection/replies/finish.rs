@@ -10,6 +10,7 @@ use nodesync_protocol::admission::check_rights;
 
 use super::WriteResults;
 use crate::connection::runs::run::Run;
+use crate::connection::waits::polling::is_in_vain;
 use crate::connection::{AnswerUse, Connection};
 
 impl Connection {
@@ -66,6 +67,7 @@ impl Connection {
     /// Finishes a [`NodeRequest::Pop`](nodesync_protocol::NodeRequest::Pop) with its outcome.
     pub(crate) fn finish_pop(&mut self, popped: Result<Outcome, Unserved>) {
         let AnswerUse::Reply(shape) = self.answer_use else { unreachable!("a pop is no check") };
+        self.has_polled_in_vain = popped.as_ref().is_ok_and(is_in_vain);
         let reply = popped.map(|outcome| self.limits().reply(shape, outcome));
         self.finish_ask(reply.unwrap_or_else(Reply::Unserved));
     }
@@ -84,6 +86,7 @@ impl Connection {
                 return self.take_results(WriteResults::default());
             }
         };
+        self.has_polled_in_vain = matches!(&outcomes[..], [only] if is_in_vain(only));
         let mut end = self.run().end();
         if self.run().is_forwarded() {
             end = self.runs.current.spare(&mut outcomes, &mut Vec::new());

@@ -36,6 +36,7 @@ use std::mem;
 use nodesync_commands::table::{Reply, ReplyShape};
 use nodesync_protocol::NodeRequest;
 use nodesync_protocol::admission::too_long;
+use nodesync_protocol::command::take_ordinary_slot;
 use nodesync_protocol::framing::resp::{DiscardedRequest, TooLong};
 
 use self::long_request::MemoryAdmission;
@@ -205,6 +206,10 @@ impl Connection {
     /// Refuses the first request in the input, because `word` is too long. The reply follows once
     /// the rest of the request has arrived.
     fn refuse_long(&mut self, word: TooLong) -> RequestStatus {
+        if let Err(refusal) = take_ordinary_slot(&mut self.state) {
+            self.close_after(Some(refusal));
+            return RequestStatus::Done;
+        }
         let reply = too_long(self.reader.request(), word, self.limits());
         self.transaction.spoil();
         self.skip_request(word.at, DiscardedRequest::new(word), reply);

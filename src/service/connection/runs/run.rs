@@ -499,6 +499,7 @@ impl Run {
         }
         self.scripts.bytes = 0;
         self.scripts.tracks_keys = false;
+        self.scripts.no_loop = false;
         self.launched_early_at = None;
         self.reply_bytes = 0;
         self.estimated = 0;

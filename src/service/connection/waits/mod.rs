@@ -24,7 +24,7 @@ pub mod cold_window;
 mod events;
 mod exchange;
 mod node_requests;
-mod polling;
+pub mod polling;
 pub mod popping;
 mod psync;
 mod rdb;

@@ -196,7 +196,8 @@ impl PollWait {
 }
 
 /// True if an outcome looks like that of an empty poll. A mistake costs only a probe.
-pub(super) fn is_in_vain(outcome: &Outcome) -> bool {
+#[inline]
+pub(crate) fn is_in_vain(outcome: &Outcome) -> bool {
     match outcome {
         Outcome::Nil => true,
         Outcome::Elements(elements) => elements.count == 0,

@@ -119,7 +119,6 @@ impl PopWait {
                 }
                 // XREADGROUP has read an empty history, which never blocks.
                 Probed::Empty(outcome) => {
-                    conn.has_polled_in_vain = true;
                     conn.finish_pop(Ok(outcome));
                     conn.done(view)
                 }

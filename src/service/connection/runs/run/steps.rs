@@ -28,6 +28,8 @@ pub(crate) struct Scripts {
     pub(super) bytes: usize,
     /// True if the client caches the values that the scripts read.
     pub tracks_keys: bool,
+    /// True if the client wants no invalidations for keys that the scripts declare (NOLOOP).
+    pub no_loop: bool,
     /// The watched keys, if the steps are one transaction, which is then the run's only command.
     pub watched: Option<Vec<(Key, KeyState)>>,
 }
@@ -125,6 +127,7 @@ impl Run {
             {
                 let bytes = call.keys().map(|key| self.keys.add_declared(key)).sum();
                 self.add_bytes(bytes);
+                self.scripts.no_loop |= bytes > 0;
             }
         }
         self.keys.number = state.profile.commands;
