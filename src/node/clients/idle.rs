@@ -1,5 +1,5 @@
 //! The setting `timeout` closes idle clients. A look at every client each second would cost a node
-//! with ten thousand clients milliseconds, so each client is visited only when its time may be over.
+//! with ten thousand clients milliseconds, so a client is visited only when its time may be over.
 
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
@@ -11,7 +11,7 @@ use super::registry::Clients;
 /// The clients of a node by the time of their latest known activity.
 #[derive(Default)]
 pub struct IdleWatch {
-    /// The ids, the longest idle first. A client's real activity may be later, and it may have left.
+    /// The ids, the longest idle first. A client may have been active since, or have left.
     queue: BinaryHeap<Reverse<(Instant, u64)>>,
     /// The highest id that has joined the queue.
     last_id: u64,

@@ -15,7 +15,7 @@ use nodesync_service::{Answer, Connection, Inbox, RequestHandle, RequestTag, Tic
 
 use super::counted::CountGuard;
 use super::memory::SharedReservation;
-use super::unauthenticated::UnauthenticatedGuard;
+use super::unauthenticated::{CloseRequest, LoopCloser, UnauthenticatedGuard};
 use crate::threading::mailbox::{Mail, Mailbox};
 
 /// The mailboxes of a node's event loops. New connections go to the loops round-robin.
@@ -27,14 +27,10 @@ pub struct Loops {
 /// The mailbox of one event loop.
 pub type LoopMailbox = Mailbox<LoopMail, Waker>;
 
-/// Asks an event loop to close an unauthenticated connection.
-pub struct CloseRequest {
-    pub key: usize,
-    /// The connection's number among the unauthenticated connections. The loop may have given `key`
-    /// to another connection meanwhile.
-    pub number: u64,
-    /// The error line that the client gets first.
-    pub reason: &'static [u8],
+impl LoopCloser for LoopMailbox {
+    fn ask_to_close(&self, request: CloseRequest) {
+        self.post(|mail| mail.evictions.push(request));
+    }
 }
 
 /// A new connection on its way to a front end.

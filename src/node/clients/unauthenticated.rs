@@ -16,7 +16,6 @@ use nodesync_protocol::Profile;
 use parking_lot::Mutex;
 use rustix::net::{RecvFlags, recv};
 
-use super::mailbox::{CloseRequest, LoopMailbox};
 use super::silence::{LOGIN_TIMEOUT, Pressure, Progress};
 
 /// The line for a client that has not authenticated in time. The first word is Redis's.
@@ -80,7 +79,23 @@ pub enum ConnectionHandle {
     Socket { stream: Weak<TcpStream>, tell: bool },
     /// This event loop serves the connection, under this key. The loop reads once more, and then
     /// closes the connection unless it has made progress.
-    Loop { mailbox: Arc<LoopMailbox>, key: usize },
+    Loop { mailbox: Arc<dyn LoopCloser>, key: usize },
+}
+
+/// The mailbox of an event loop, as far as this table needs it.
+pub trait LoopCloser: Send + Sync {
+    /// Passes a request to the loop's thread.
+    fn ask_to_close(&self, request: CloseRequest);
+}
+
+/// Asks an event loop to close an unauthenticated connection.
+pub struct CloseRequest {
+    pub key: usize,
+    /// The connection's number among the unauthenticated connections. The loop may have given `key`
+    /// to another connection meanwhile.
+    pub number: u64,
+    /// The error line that the client gets first.
+    pub reason: &'static [u8],
 }
 
 /// Keeps a connection registered as unauthenticated for as long as this value lives.
@@ -185,7 +200,7 @@ impl PendingLogins {
         };
         match login.handle.as_ref().expect("a connection that awaits bytes has a handle") {
             ConnectionHandle::Loop { mailbox, key } => {
-                mailbox.post(|mail| mail.evictions.push(CloseRequest { key: *key, number, reason }))
+                mailbox.ask_to_close(CloseRequest { key: *key, number, reason });
             }
             ConnectionHandle::Socket { stream, tell } => {
                 // If the socket is gone, the serving thread is already closing the connection.

@@ -448,7 +448,7 @@ pub struct FurtherArgs {
         where |keys| keys.iter().all(|key| key.parse::<Recipients>().is_ok())
             => "needs public keys of one kind (`age1…`), and a build with the feature `encryption`";
 
-    /// Memory quota of each database in each group; 5:200mb for database 5 [default: 0, none]
+    /// Memory quotas of databases, such as 5:200mb
     #[arg(long, env = "NODESYNC_MAXMEMORY_QUOTA", value_name = "LIST")]
     #[arg(help_heading = heading::LIMITS)]
     maxmemory_quota: Option<QuotaChange> => quota: Option<QuotaChange> as Choice, Cluster;

@@ -37,8 +37,8 @@ use nodesync_groups::{
 };
 use nodesync_protocol::{EventClasses, Job, ServerInfo};
 use nodesync_script_runs::speculation::Speculation;
-use nodesync_service::{ChangeSource, 
-    Answer, ElementCounts, Feed, Inbox, ReplyTo, Request, RequestHandle, SearchJob,
+use nodesync_service::{
+    Answer, ChangeSource, ElementCounts, Feed, Inbox, ReplyTo, Request, RequestHandle, SearchJob,
     SubscribersQuery, Ticket,
 };
 use nodesync_store::{ReaderJob, Resolution, Snapshot, Store};

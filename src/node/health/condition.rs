@@ -139,6 +139,8 @@ kinds! {
     DatabaseFull: "database_full", Warning;
     /// The quotas of the databases do not fit into a member's `maxmemory` or `maxdisk`.
     QuotasTooLarge: "quotas_too_large", Warning;
+    /// Loaded scripts take much of a member's `maxmemory`, or of `maxmemory-scripts`.
+    ScriptMemoryHigh: "script_memory_high", Warning;
     /// A member's resident memory exceeds 90 % of what its process may use.
     ResidentMemoryHigh: "resident_memory_high", Warning;
     /// A member's disk has no headroom for new data.

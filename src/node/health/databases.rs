@@ -49,7 +49,8 @@ impl DatabaseReport {
 
     /// The form for `/api/status` and `nodesync status --output json`.
     pub fn json(&self) -> Value {
-        json!({ "number": self.number, "keys": self.keys, "bytes": self.bytes, "quota": self.quota })
+        let DatabaseReport { number, keys, bytes, quota, .. } = self;
+        json!({ "number": number, "keys": keys, "bytes": bytes, "quota": quota })
     }
 }
 

@@ -12,7 +12,7 @@ use nodesync_base::types::{UnixTime, counted, date, size};
 
 use super::condition::{Condition, ConditionKind as Kind, ReadyCheck};
 use super::report::{PeerReport, Report};
-use super::{clients, credentials, databases, leader, settings};
+use super::{clients, credentials, databases, leader, scripts, settings};
 
 /// A member that lags behind the leader by more than this raises a condition.
 const LAG_MS_MAX: u64 = 1000;
@@ -70,6 +70,7 @@ pub fn of_itself(report: &Report, may_catch_up: bool) -> Vec<Condition> {
         damage,
         memory,
         resident_memory,
+        scripts::memory,
         clients::full_node,
         clients::full_user,
         index_memory,
@@ -351,7 +352,9 @@ fn damage(id: u32, report: &Report) -> Option<Condition> {
 
 /// The remedy for a full memory. Only a program that knows tiering reports `maxdisk`.
 fn memory_remedy(report: &Report) -> &'static str {
-    if resident_near_limit(report).is_some() {
+    if let Some(remedy) = scripts::memory_remedy(report) {
+        remedy
+    } else if resident_near_limit(report).is_some() {
         "delete keys, or give its process more memory"
     } else if report.number("maxdisk") == Some(0) {
         FREE_MEMORY_OR_TIER
@@ -389,6 +392,7 @@ fn memory(id: u32, report: &Report) -> Option<Condition> {
         let ago = report.number("last_oom_seconds_ago").filter(|ago| *ago < OOM_WARNING_SECONDS)?;
         let text = format!("answered OOM {ago} s ago ({})", memory_use(report));
         let remedy = match report.number("maxdisk") {
+            _ if let Some(remedy) = scripts::bound_remedy(report) => remedy,
             Some(1..) => "delete keys, or raise maxdisk or maxmemory at all members",
             _ => memory_remedy(report),
         };
@@ -434,8 +438,9 @@ fn resident_memory(id: u32, report: &Report) -> Option<Condition> {
 fn memory_use(report: &Report) -> String {
     let bytes = |field| report.number(field).unwrap_or(0);
     let indexes = bytes("search_used_memory_indexes");
-    let data = bytes("used_memory_dataset").saturating_sub(indexes);
-    let mut parts = vec![(data, "data"), (indexes, "indexes")];
+    let scripts = bytes("used_memory_scripts");
+    let data = bytes("used_memory_dataset").saturating_sub(indexes + scripts);
+    let mut parts = vec![(data, "data"), (indexes, "indexes"), (scripts, "scripts")];
     parts.extend(MEMORY_PARTS.map(|(name, field)| (bytes(field), name)));
     format!("maxmemory {}{}", size(bytes("maxmemory")), by_size(parts))
 }

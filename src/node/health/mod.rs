@@ -20,6 +20,7 @@
 //! | `settings` | the rules for a member's settings and for Redis's files |
 //! | `credentials` | the rules for nodes with a wrong peer secret or certificate |
 //! | `databases` | the sizes of the databases, and the rules for their quotas |
+//! | `scripts` | the rules for the memory of loaded scripts |
 //! | [`group`] | the rules for a whole group |
 //! | `redis_replicas` | the replicas of Redis, and the rule for a kept one |
 //! | `merge` | one line for a fact that several members report |
@@ -35,6 +36,7 @@ pub mod member;
 mod merge;
 mod redis_replicas;
 mod report;
+mod scripts;
 mod settings;
 #[cfg(test)]
 mod tests;

@@ -34,18 +34,6 @@ fn fields_raise_their_conditions_and_only_some_block_readiness() {
         ("maxmemory_reached:yes last_oom_seconds_ago:0", "memory_full", true),
         ("last_oom_seconds_ago:299", "memory_was_full", true),
         ("last_oom_seconds_ago:300", "", true),
-        ("memory_db5:keys=1,bytes=900,quota=1000,evictable_keys=0", "", true),
-        ("memory_db5:keys=1,bytes=901,quota=1000,evictable_keys=0", "database_full", true),
-        ("memory_db5:keys=1,bytes=999,quota=1000,evictable_keys=1", "", true),
-        ("memory_db5:keys=1,bytes=999,quota=0,evictable_keys=0 maxmemory:100", "", true),
-        ("memory_db5:keys=0,bytes=0,quota=800,evictable_keys=0 maxmemory:1000", "", true),
-        (
-            "memory_db5:keys=0,bytes=0,quota=900,evictable_keys=0 maxmemory:1000",
-            "quotas_too_large",
-            true,
-        ),
-        ("memory_db5:keys=0,bytes=0,quota=900,evictable_keys=0 maxmemory:9 maxdisk:2000", "", true),
-        ("memory_db5:keys=0,bytes=0,quota=900,evictable_keys=0 maxmemory:0", "", true),
         ("last_oom_seconds_ago:-1", "", true),
         ("used_memory_rss:900 total_system_memory:1000", "", true),
         ("used_memory_rss:901 total_system_memory:1000", "resident_memory_high", true),
@@ -84,6 +72,33 @@ fn fields_raise_their_conditions_and_only_some_block_readiness() {
         let names: Vec<_> = found.iter().map(|condition| condition.kind.as_str()).collect();
         assert_eq!(names.join(" "), kinds, "{fields}");
         assert_eq!(!found.iter().any(Condition::blocks_readiness), is_ready, "{fields}");
+    }
+}
+
+#[test]
+fn databases_and_scripts_warn_near_their_limits() {
+    let database = |bytes: u64, quota: u64, evictable: u64| {
+        format!("memory_db5:keys=1,bytes={bytes},quota={quota},evictable_keys={evictable}")
+    };
+    let scripts =
+        |bytes: u64, max: u64| format!("used_memory_scripts:{bytes} maxmemory_scripts:{max}");
+    for (fields, limits, kinds) in [
+        (database(900, 1000, 0), "", ""),
+        (database(901, 1000, 0), "", "database_full"),
+        (database(999, 1000, 1), "", ""),
+        (database(999, 0, 0), "maxmemory:100", ""),
+        (database(0, 800, 0), "maxmemory:1000", ""),
+        (database(0, 900, 0), "maxmemory:1000", "quotas_too_large"),
+        (database(0, 900, 0), "maxmemory:9 maxdisk:2000", ""),
+        (database(0, 900, 0), "maxmemory:0", ""),
+        (scripts(250, 0), "maxmemory:1000", ""),
+        (scripts(251, 0), "maxmemory:1000", "script_memory_high"),
+        (scripts(400, 500), "maxmemory:1000", ""),
+        (scripts(401, 500), "maxmemory:1000", "script_memory_high"),
+    ] {
+        let found = found(&format!("{fields} {limits}"));
+        let names: Vec<_> = found.iter().map(|condition| condition.kind.as_str()).collect();
+        assert_eq!(names.join(" "), kinds, "{fields} {limits}");
     }
 }
 

@@ -117,17 +117,22 @@ impl Statistics {
             self.samples.lock().add(slowest);
         }
         if !answered.errors.is_empty() {
-            self.errors.lock().add(&answered.errors);
-            if answered
-                .errors
-                .iter()
-                .any(|(code, count)| code == "OOM" && *count > answered.quota_errors)
-            {
-                *self.last_oom.lock() = Some(Instant::now());
-            }
+            self.record_errors(answered);
         }
         if !answered.uses.is_empty() {
             self.hot_keys.record(&answered.uses);
+        }
+    }
+
+    #[cold]
+    fn record_errors(&self, answered: &CommandStats) {
+        let new_words = self.errors.lock().add(&answered.errors);
+        for word in new_words {
+            log::info!(target: "NodeSync", "INFO errorstats counts errors with {word:?} as ERR");
+        }
+        let mut errors = answered.errors.iter();
+        if errors.any(|(code, count)| code == "OOM" && *count > answered.quota_errors) {
+            *self.last_oom.lock() = Some(Instant::now());
         }
     }
 

@@ -12,6 +12,7 @@
 
 pub mod archive;
 pub mod groups;
+mod privacy;
 mod search;
 mod settings;
 pub(super) mod shard;
@@ -30,6 +31,7 @@ use nodesync_protocol::{DenialReason, MODULES, Reply, setting};
 use nodesync_raft::replica::{PeerStatus, RoleName, Status};
 use nodesync_service::ReplicaLink;
 
+use self::privacy::without_key;
 use super::eviction::ignored_flag;
 use crate::health::DatabaseReport;
 use crate::process::logging::dropped_lines;
@@ -347,7 +349,9 @@ fn memory(shared: &Shared, status: &Status, out: &mut String) {
     line(out, "used_memory_feed", parts.feed);
     line(out, "used_memory_tracking", parts.tracking);
     line(out, "used_memory_tombstones", shared.store.tombstone_memory().bytes);
-    line(out, "used_memory_lua", shared.scripts.lua_bytes.load(Ordering::Relaxed));
+    line(out, "used_memory_lua", shared.scripts.lua_bytes());
+    line(out, "used_memory_scripts", shared.store.script_bytes());
+    line(out, "maxmemory_scripts", shared.server_info.config.read(setting::MAXMEMORY_SCRIPTS));
     line(out, "number_of_cached_scripts", shared.store.scripts.count());
     let libraries = shared.store.libraries();
     line(out, "number_of_functions", libraries.functions());
@@ -462,7 +466,7 @@ fn persistence(shared: &Shared, status: &Status, out: &mut String) {
             dropped,
         } = shared.backups.progress();
         let one_line = |text: Option<String>| text.unwrap_or_default().replace(['\r', '\n'], " ");
-        line(out, "backup_error", one_line(error));
+        line(out, "backup_error", without_key(&one_line(error)));
         line(out, "backup_delete_error", one_line(delete_error));
         line(out, "backup_move", move_status.as_str());
         line(out, "backup_local_bytes", local_bytes);
@@ -631,7 +635,7 @@ fn redis_replica_lines(shared: &Shared, kept_replica: Option<String>, out: &mut 
     line(out, "redis_replicas", links.len());
     line(out, "redis_replica_full_syncs", full_copies);
     line(out, "redis_replica_partial_syncs", resumptions);
-    line(out, "redis_replica_error", error);
+    line(out, "redis_replica_error", without_key(&error));
     line(out, "redis_replica_kept", kept_replica.unwrap_or_default());
     for (number, (id, link)) in links.into_iter().enumerate() {
         let ReplicaLink { client, port, index, offset, acknowledged, behind_since, heard_at } =
@@ -662,7 +666,7 @@ fn source_lines(shared: &Shared, status: &Status, source: &Source, out: &mut Str
     line(out, "source_host", &source.host);
     line(out, "source_port", source.port);
     line(out, "source_link_status", link.as_str());
-    line(out, "source_error", link.reason().unwrap_or_default());
+    line(out, "source_error", without_key(&link.reason().unwrap_or_default()));
     line(out, "source_sync_in_progress", u8::from(!source.progress.is_whole()));
     line(out, "source_full_syncs", source.full_copies);
     let (id, offset) = match &source.progress {

@@ -63,10 +63,11 @@ pub fn answer(shared: &Shared, client: &Arc<ConnectedClient>, request: &NodeRequ
             sentinel::info(shared, client, sections)
         }
         NodeRequest::KillScript { is_function } => {
-            shared.scripts.kill(shared.clock.now(), *is_function)
+            shared.scripts.kill(shared.clock.now(), &client.latest().1.user, *is_function)
         }
         NodeRequest::FunctionStats => {
-            shared.scripts.function_stats(shared.clock.now(), &shared.store.libraries())
+            let user = client.latest().1.user;
+            shared.scripts.function_stats(shared.clock.now(), &user, &shared.store.libraries())
         }
         NodeRequest::ClientList(filter) => {
             let listed = clients.find(filter, client);

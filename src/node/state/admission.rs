@@ -105,8 +105,8 @@ pub fn certified_names(shared: &Shared, tls: Option<&Tls>) -> Option<Vec<String>
     (!shared.credentials.is_server_only(tls)).then_some(names)
 }
 
-/// True if a connection has finished its TLS handshake and needs no AUTH, so that it may stay silent
-/// like any client.
+/// True if a connection has finished its TLS handshake and needs no AUTH, so that it may stay
+/// silent like any client.
 pub fn may_stay_silent(shared: &Shared, tls: &Tls) -> bool {
     let is_certified = || {
         let names = certified_names(shared, Some(tls));

@@ -42,7 +42,7 @@ mod socket;
 use std::io::{self, Write};
 use std::net::{IpAddr, SocketAddr, TcpStream};
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use nodesync_base::clock::wall_micros;
 use nodesync_base::types::UnixTime;

@@ -31,8 +31,8 @@ const COLUMNS: [Column; 13] = [
 const LEAST: [&str; 8] =
     ["version", "level", "voter", "uptime", "term", "disk", "applied", "last contact"];
 
-/// The page: health, cluster and leader; the members; the databases; what needs care. In a terminal of `width`
-/// columns its lines do not wrap.
+/// The page: health, cluster and leader; the members; the databases; what needs care. In a
+/// terminal of `width` columns its lines do not wrap.
 pub fn page(view: &ClusterView, width: Option<usize>) -> String {
     if view.members.is_empty() {
         let health = if view.is_denied { "access denied" } else { view.health.as_str() };

@@ -31,7 +31,7 @@ fn place(
     mailbox: &Arc<LoopMailbox>,
     key: usize,
 ) -> UnauthenticatedGuard {
-    login_guard.set_handle(ConnectionHandle::Loop { mailbox: Arc::clone(mailbox), key });
+    login_guard.set_handle(ConnectionHandle::Loop { mailbox: Arc::clone(mailbox) as _, key });
     login_guard
 }
 

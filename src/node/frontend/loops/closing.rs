@@ -13,9 +13,8 @@ use nodesync_client::tls::Wire;
 
 use super::ServingLoop;
 use crate::clients::lingering::{LingerState, Lingering};
-use crate::clients::mailbox::CloseRequest;
 use crate::clients::silence::Progress;
-use crate::clients::unauthenticated::TOO_MANY_CLIENTS;
+use crate::clients::unauthenticated::{CloseRequest, TOO_MANY_CLIENTS};
 use crate::frontend::loop_socket::{Awaits, LoopSocket, SocketStage};
 use crate::frontend::socket_rules::{leave, speaks_first};
 
