@@ -476,7 +476,7 @@ fn the_promises_hold_for_fresh_seeds() {
 }
 
 /// The paths between groups that a later change must not lose unnoticed.
-const GROUP_PATHS: [&str; 23] = [
+const GROUP_PATHS: [&str; 24] = [
     "cached keys moved",
     "calls that found their slot elsewhere",
     "calls that read",
@@ -484,6 +484,7 @@ const GROUP_PATHS: [&str; 23] = [
     "calls that wait for an element",
     "calls that write",
     "calls with scripts",
+    "changes of the quotas",
     "entries of a group below another one's level",
     "groups restored",
     "groups removed",

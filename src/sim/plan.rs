@@ -89,6 +89,8 @@ pub struct Plan {
     pub notifying_node: Option<usize>,
     /// In one of this many rounds the scripts take time; 0 for none.
     pub slow_script_every: u64,
+    /// True if each connection counts as a user, so that its scripts take turns with the others.
+    pub has_script_users: bool,
     /// The lowest bound on the memory of a node in calm; 0 for none.
     pub calm_memory_max: u64,
     /// A replica is told that its tombstones take this many times their memory.
@@ -180,6 +182,7 @@ impl Plan {
             features: Features::NONE,
             notifying_node: None,
             slow_script_every: 0,
+            has_script_users: false,
             calm_memory_max: 0,
             tombstone_weight: 1,
             flushes_documents: false,
@@ -270,6 +273,7 @@ impl Plan {
         }
         if self.has(Feature::SlowScripts) {
             self.slow_script_every = 10;
+            self.has_script_users = Feature::SlowScripts.parameters(seed).chance(1, 2);
         }
         if self.has(Feature::Maxmemory) || self.has(Feature::Eviction) || self.has(Feature::Bursts)
         {
@@ -549,6 +553,7 @@ pub fn for_scenario(drawn: Plan, scenario: Scenario, place: usize) -> Plan {
         rate_ppm_max: drawn.rate_ppm_max.min(100),
         faults: Vec::new(),
         slow_script_every: 0,
+        has_script_users: false,
         long_read: Duration::from_secs(if scenario == Scenario::SlowReads { 7 } else { 0 }),
         connections_share_pool: scenario == Scenario::MemoryWaits,
         ..drawn

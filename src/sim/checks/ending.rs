@@ -6,6 +6,7 @@ use nodesync_store::Writer;
 
 use super::bulk_load::load_more_than_memory;
 use super::crash_loops::leave_crash_loops;
+use super::endless_scripts::overtake_an_endless_script;
 use super::eviction::fill_cache;
 use super::expiry::read_expired_keys;
 use super::fairness::share_jobs;
@@ -55,6 +56,7 @@ pub fn live(stage: &mut impl Stage, options: &Options) -> Report {
         serve_waiting_clients(stage);
         share_jobs(stage);
         look_at_queues(stage);
+        overtake_an_endless_script(stage);
         fill_quota(stage);
         fill_cache(stage);
         work_beside_a_dead_member(stage);

@@ -14,8 +14,7 @@ const HEAD_START: Duration = Duration::from_millis(20);
 
 /// In calm, a client's script must end before the endless one that another user has sent earlier.
 pub(super) fn overtake_an_endless_script(stage: &mut impl Stage) {
-    // Only in seeds with slow scripts does each connection count as a user.
-    if stage.has_failed() || stage.plan().slow_script_every == 0 || !stage.plan().has_scripts() {
+    if stage.has_failed() || !stage.plan().has_script_users || !stage.plan().has_scripts() {
         return;
     }
     let every = std::mem::replace(&mut stage.plan_mut().slow_script_every, 0);
@@ -27,6 +26,7 @@ pub(super) fn overtake_an_endless_script(stage: &mut impl Stage) {
         stage.call(client, "CONSISTENCY eventual").is_ok() && stage.call(client, SHORT).is_ok()
     });
     if is_ready {
+        stage.received(hog).clear();
         stage.send_line(hog, ENDLESS);
         stage.pass(HEAD_START);
         let reply = stage.call(neighbour, SHORT);

@@ -4,6 +4,7 @@
 pub mod bulk_load;
 mod crash_loops;
 pub mod ending;
+mod endless_scripts;
 mod eviction;
 pub mod expiry;
 mod fairness;
@@ -15,7 +16,7 @@ mod kept_flushes;
 mod long_requests;
 mod lost_values;
 pub mod minority;
-mod quotas;
+pub mod quotas;
 mod roles;
 pub mod slowness;
 mod stuck_logs;

@@ -8,17 +8,20 @@ use crate::linearizability::Seen;
 use crate::oracle::evictions::CACHES;
 use crate::stage::{RECOVERY_MAX, Stage};
 
-const QUOTA: Quota = Quota(20_000);
+/// The quota of the cache that is filled.
+pub const QUOTA: Quota = Quota(20_000);
 
 /// The length of the values that fill it.
-const VALUE_LEN: u64 = 1_000;
+pub const VALUE_LEN: u64 = 1_000;
 
 /// So many values take twice the quota.
-const WRITES: u64 = 2 * QUOTA.0 / VALUE_LEN;
+pub const WRITES: u64 = 2 * QUOTA.0 / VALUE_LEN;
 
-const IS_REFUSED: &str = "a database at its quota refuses new data, and names itself";
+/// The promise to the operator.
+pub const IS_REFUSED: &str = "a database at its quota refuses new data, and names itself";
 
-const IS_SPARED: &str = "a quota costs other databases no write and no key";
+/// The promise to the neighbours.
+pub const IS_SPARED: &str = "a quota costs other databases no write and no key";
 
 /// Fills one cache without eviction and then with it. No quota is left for the later checks.
 pub(super) fn fill_quota(stage: &mut impl Stage) {
@@ -32,36 +35,35 @@ pub(super) fn fill_quota(stage: &mut impl Stage) {
         let node = stage.any_node();
         stage.new_client(node)
     });
-    let settings = format!(
-        "CONFIG SET maxmemory-quota 0,{full}:{} maxmemory-policy {full}:noeviction,{other}:allkeys-lru",
-        QUOTA.0
-    );
+    let policies = format!("maxmemory-policy {full}:noeviction,{other}:allkeys-lru");
+    let settings = format!("CONFIG SET maxmemory-quota 0,{full}:{} {policies}", QUOTA.0);
     for (client, line) in [
         (filler, settings),
         (filler, format!("SELECT {full}")),
         (filler, "FLUSHDB".into()),
         (neighbour, format!("SELECT {other}")),
-        (neighbour, "SET oldest 1".into()),
+        (neighbour, "SET {a}oldest 1".into()),
     ] {
         if let Err(error) = stage.insist(client, &line) {
             return stage.fail(IS_SPARED, format!("{line}: {error}"));
         }
     }
     refuse_at_quota(stage, filler);
-    if stage.call(neighbour, "SET other 1").is_err_and(|text| text.starts_with("OOM")) {
+    if stage.call(neighbour, "SET {a}other 1").is_err_and(|text| text.starts_with("OOM")) {
         stage.fail(IS_SPARED, "OOM".into());
     }
     if stage.insist(filler, &format!("CONFIG SET maxmemory-policy {full}:allkeys-lru")).is_ok() {
         outrun_eviction(stage, filler);
     }
-    if stage.call(neighbour, "EXISTS oldest") == Ok(Seen::Integer(0)) {
+    if stage.call(neighbour, "EXISTS {a}oldest") == Ok(Seen::Integer(0)) {
         stage.fail(IS_SPARED, "its oldest key is gone".into());
     }
     stage.insist(filler, "CONFIG SET maxmemory-quota 0").ok();
 }
 
+/// A quota holds in each group, so all keys have one hash tag.
 fn write(name: &str, number: u64) -> String {
-    format!("SETRANGE {name}-{number} {VALUE_LEN} x")
+    format!("SETRANGE {{a}}{name}-{number} {VALUE_LEN} x")
 }
 
 fn refuse_at_quota(stage: &mut impl Stage, client: usize) {
@@ -70,11 +72,11 @@ fn refuse_at_quota(stage: &mut impl Stage, client: usize) {
         |reply: &Result<Seen, String>| reply.as_ref().is_err_and(|it| it.ends_with(&name));
     let fills = (0..WRITES).any(|number| is_refusal(&stage.call(client, &write("kept", number))));
     // Short values take the rest.
-    let eventual = |number| format!("WITH eventual SET eventual-{number} 1");
+    let eventual = |number| format!("WITH eventual SET {{a}}eventual-{number} 1");
     if !fills || !(0..WRITES).any(|number| is_refusal(&stage.call(client, &eventual(number)))) {
         stage.fail(IS_REFUSED, format!("strong writes were refused: {fills}"));
     }
-    if stage.call(client, "DEL kept-0").is_err_and(|text| text.starts_with("OOM")) {
+    if stage.call(client, "DEL {a}kept-0").is_err_and(|text| text.starts_with("OOM")) {
         stage.fail("a database at its quota takes deletions", String::new());
     }
 }

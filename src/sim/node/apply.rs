@@ -20,6 +20,7 @@ use crate::oracle::cold_values::{check_blocked, check_resident_bytes};
 use crate::oracle::disks::check_survives;
 use crate::oracle::evictions::allowed_victims;
 use crate::oracle::overlap::count_dependencies;
+use crate::oracle::quotas::CacheSizes;
 use crate::oracle::states::{check_versions, hash_applied, versions_before};
 use crate::state::message_paths::Published;
 use crate::state::node::SimNode;
@@ -31,6 +32,8 @@ use crate::workloads::heavy_transactions::check_work;
 struct Before {
     /// The keys that the entry may evict.
     victims: Vec<Key>,
+    /// `None` in a run without quotas.
+    cache_sizes: Option<CacheSizes>,
     versions: Vec<(Key, Version)>,
     size: u64,
     arrived_bytes: u64,
@@ -163,6 +166,7 @@ impl Node<'_> {
         self.journal.check(eventual.check_merge(&store, entry, log, self.plan));
         let before = Before {
             victims: allowed_victims(&store, entry),
+            cache_sizes: self.plan.has(Feature::Quotas).then(|| CacheSizes::of(&store)),
             versions: versions_before(entry, &store),
             size: store.bounded_bytes(),
             arrived_bytes: store.groups.arrived_bytes(),
@@ -256,6 +260,9 @@ impl Node<'_> {
             check_work(machine, entry, applied, coverage)?;
         }
         oracle.caches.check_evictions(machine, entry, &before.victims, coverage)?;
+        if let Some(sizes) = &before.cache_sizes {
+            sizes.check(machine, entry, coverage)?;
+        }
         if let Some(source) = &self.source {
             oracle.source.check_store(machine, source, coverage)?;
         }

@@ -11,8 +11,8 @@ use nodesync_base::types::{
 use nodesync_base::values::cold;
 use nodesync_commands::{Command, Get, GroupConsumer, IncrBy};
 use nodesync_protocol::{
-    AccessControl, BlockingPop, Job, JobEnd, Limits, NodeRequest, Profile, Push, Reply, ServerInfo,
-    SubscriptionChange,
+    AccessControl, BlockingPop, Job, JobEnd, Limits, NodeRequest, Parameters, Profile, Push, Reply,
+    ServerInfo, SubscriptionChange,
 };
 use nodesync_raft::replica::{Input, Status};
 use nodesync_service::{
@@ -232,7 +232,7 @@ impl NodeCommands for RecordingView<'_> {
     }
 
     fn submit(&self, job: Job) {
-        self.process.scripts.borrow_mut().submit(self.now, self.connection, job);
+        self.process.submit_job(self.now, self.connection, job);
     }
 
     fn job_end(&self) -> Option<JobEnd> {
@@ -339,6 +339,7 @@ pub fn accept(
     let store = process.writer.store();
     Arc::make_mut(&mut info).access =
         AccessControl::new(store.users().clone(), store.metadata().shared_catalog());
+    Arc::make_mut(&mut info).config = Parameters::default().with_quotas(store.quotas());
     if plan.connections_share_pool {
         Arc::make_mut(&mut info).limits.working_memory = Arc::clone(store.working_memory());
     }

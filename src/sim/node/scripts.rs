@@ -7,7 +7,8 @@
 //!
 //! In some seeds a script takes time. Its round is computed at once, and the thread then keeps the
 //! requests and replies of the round until that time is over. A long run is computed at once too,
-//! while the thread goes on with other rounds. In these seeds each connection counts as a user.
+//! while the thread goes on with other rounds. In half of these seeds, each connection counts as a
+//! user.
 
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;

@@ -17,7 +17,7 @@ use nodesync_search::index::Options;
 use nodesync_search::query::{NumericRange, Pattern};
 use nodesync_search::{Budget, Definition, IndexFailure, KeyScope, Query};
 use nodesync_store::slot::slot_number;
-use nodesync_store::{Store, Writer};
+use nodesync_store::{IndexVersion, Store, Writer};
 
 use crate::features::Feature;
 use crate::journal::Checked;
@@ -120,8 +120,14 @@ pub fn check_indexes(node: &SimNode, coverage: &mut Coverage) -> Checked {
     }
     let mut held = BTreeMap::new();
     for derived in store.indexes().all().iter().filter(|it| is_compared(it.definition())) {
-        let index = derived.unfinished().index;
-        let versions = index.records().map(|it| (it.key().to_vec(), it.version())).collect();
+        let IndexVersion { index, position, .. } = derived.unfinished();
+        // A resting index stays at an earlier time, until the sweep or a query gives it a turn.
+        let has_expired_since = |record: &Record| {
+            record.is_live_at(position.time, position.time)
+                && !record.is_live_at(store.time(), store.time())
+        };
+        let lasting = index.records().filter(|it| !has_expired_since(it));
+        let versions = lasting.map(|it| (it.key().to_vec(), it.version())).collect();
         held.insert(derived.definition().words(), versions);
     }
     for derived in store.indexes().all().iter().filter(|it| !is_too_large(it.definition())) {
@@ -141,7 +147,7 @@ pub fn check_indexes(node: &SimNode, coverage: &mut Coverage) -> Checked {
     }
     if store.indexes().cache_stats().loads > 0 {
         for derived in store.indexes().all() {
-            if let Some(how) = difference_to_a_build(&derived.unfinished().index, &store) {
+            if let Some(how) = difference_to_a_build(&derived.unfinished(), &store) {
                 return Err(("a loaded index equals a built one", format!("{node}: {how}")));
             }
         }
@@ -177,7 +183,8 @@ pub fn count_answer(answer: &Answer, plan: &Plan, coverage: &mut Coverage) {
 }
 
 /// Names a query that an index answers otherwise than a new index of its records does.
-fn difference_to_a_build(index: &nodesync_search::Index, store: &Store) -> Option<String> {
+fn difference_to_a_build(version: &IndexVersion, store: &Store) -> Option<String> {
+    let index = &*version.index;
     let definition = index.definition();
     let numbers = definition.field_id(b"n")?;
     let tags = definition.field_id(b"t")?;
@@ -185,7 +192,7 @@ fn difference_to_a_build(index: &nodesync_search::Index, store: &Store) -> Optio
     let mut queries = vec![Query::All];
     queries.extend(["red", "blue"].map(|tag| Query::Tags(tags, vec![Pattern::Word(tag.into())])));
     for record in index.records() {
-        built.put(record.clone(), store.time());
+        built.put(record.clone(), version.position.time);
         let max = document(store, record.key()).and_then(|it| it.number).unwrap_or(0) as f64;
         let range = NumericRange { min: 0.0, max, excludes_min: false, excludes_max: true };
         queries.push(Query::Numeric(numbers, range));

@@ -44,6 +44,7 @@ pub enum ReadOwner {
 /// Something that happens at a moment of virtual time. A `life` names the process that it happens
 /// to.
 #[derive(Debug)]
+#[expect(clippy::large_enum_variant, reason = "most events are packets, the largest variant")]
 pub enum SimEvent {
     /// A node starts, unless it runs.
     Start(usize),

@@ -3,15 +3,16 @@
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::fmt;
 use std::sync::Arc;
 
 use nodesync_base::clock::Now;
 use nodesync_base::rng::Rng;
 use nodesync_base::types::{Index, Level, NodeId, Proposal, Publication};
-use nodesync_protocol::JobEnd;
+use nodesync_protocol::{Job, JobEnd};
 use nodesync_raft::replica::detector::FailureDetector;
 use nodesync_raft::replica::{Input, Recovered, Replica, Settings};
-use nodesync_script_runs::Scripts;
+use nodesync_script_runs::{LONG_RUNNERS, LongRunEnd, LongRunner, Scripts, UserId};
 use nodesync_service::{
     ApplyWork, CommandClassifier, Delegate, DuplicateFilter, ErrorCounts, Evictor, Feed,
     ParkedReads, RedisReplicas, ReplyTo, Request, RequestHandle, Shell, Subscriptions, Sweeper,
@@ -47,6 +48,20 @@ pub struct SlowRound {
     pub handles: BTreeMap<Ticket, RequestHandle>,
     /// True if the round never ends, because a script has killed the process.
     pub has_crashed: bool,
+}
+
+/// The threads of a node for the slow scripts of users.
+#[derive(Default)]
+pub struct LongThreads {
+    pub runners: [LongRunner; LONG_RUNNERS],
+    /// The results of their runs, each with the time at which its run ends.
+    pub ends: Vec<(Now, LongRunEnd)>,
+}
+
+impl fmt::Debug for LongThreads {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} long runs", self.ends.len())
+    }
 }
 
 /// The proposals that followers have delegated, on their way to the thread that runs scripts.
@@ -111,6 +126,9 @@ pub struct Process {
     /// … and their ends, until the connections take them.
     pub job_ends: RefCell<Vec<(usize, JobEnd)>>,
     pub slow_round: SlowRound,
+    pub long_threads: LongThreads,
+    /// True if each connection counts as a user of scripts.
+    has_script_users: bool,
     pub search: RefCell<SearchThreads>,
     /// Its thread for groups, if there are several.
     pub groups: Option<Box<GroupThread>>,
@@ -172,6 +190,16 @@ fn prepare_writer(writer: &mut Writer, plan: &Plan) {
 }
 
 impl Process {
+    /// Gives the job of a connection to the thread that runs scripts.
+    pub fn submit_job(&self, now: Now, connection: usize, job: Job) {
+        let mut scripts = self.scripts.borrow_mut();
+        if self.has_script_users {
+            scripts.submit_as(now, UserId::of(&connection.to_string()), connection, job);
+        } else {
+            scripts.submit(now, connection, job);
+        }
+    }
+
     /// A process that begins at `now` with the content of its disk.
     pub fn new(
         now: Now,
@@ -183,8 +211,7 @@ impl Process {
     ) -> Process {
         let peers: Vec<_> = settings.peers().collect();
         let detector = FailureDetector::new(now, settings.election_timeout, peers);
-        let snapshot = recovered.snapshot.index;
-        let life = settings.boot;
+        let (snapshot, life) = (recovered.snapshot.index, settings.boot);
         let replication_seed = u64::from(settings.id.0) << 32 | life;
         let last = recovered.last_index();
         prepare_writer(&mut writer, plan);
@@ -222,6 +249,8 @@ impl Process {
             script_inbox: Arc::default(),
             scripts_at: None,
             slow_round: SlowRound::default(),
+            long_threads: LongThreads::default(),
+            has_script_users: plan.has_script_users,
             job_ends: RefCell::default(),
             search: RefCell::default(),
             groups: None,

@@ -10,6 +10,7 @@
 use std::sync::Arc;
 
 use nodesync_base::clock::Now;
+use nodesync_base::rng::Rng;
 use nodesync_base::types::libraries::LibraryEffects;
 use nodesync_base::types::{
     Database, Entry, EvictionPolicy, Expiry, Level, Metadata, Payload, UnixTime, Version, Write,
@@ -290,21 +291,29 @@ fn cache_value(cluster: &mut impl Cluster, len_max: u64) -> Vec<u8> {
     format!("{:-<len$}", cluster.moment()).into_bytes()
 }
 
-/// The encoded command that gives the first cache a quota, and perhaps the second one. All other
-/// databases may get a quota that they never reach, so that the log judges the writes of all clients.
-fn quota_change(cluster: &mut impl Cluster) -> Vec<u8> {
-    let rng = cluster.rng();
+/// A quota for the first cache, and perhaps for the second one. All other databases may get a quota
+/// that they never reach, so that the log judges all clients' writes.
+pub fn draw_quotas(rng: &mut Rng) -> String {
     let [first, second] = [(); 2].map(|()| QUOTAS[0] + rng.below(QUOTAS[1] - QUOTAS[0]));
     let (second, others) = (second * rng.below(2), (64 << 20) * rng.below(2));
-    let text = format!("{others},{}:{first},{}:{second}", CACHES[0], CACHES[1]);
-    Command::from(SetQuotas { change: text.parse().expect("these are sizes") }).to_vec()
+    format!("{others},{}:{first},{}:{second}", CACHES[0], CACHES[1])
 }
 
-/// The encoded command that gives each cache any policy.
-fn policy_change(cluster: &mut impl Cluster) -> Vec<u8> {
+/// Any policy for each cache.
+pub fn draw_policies(rng: &mut Rng) -> String {
     let policies: Vec<_> = EvictionPolicy::all().collect();
-    let mut any = || policies[cluster.rng().below(policies.len() as u64) as usize].name();
-    let text = CACHES.map(|cache| format!("{cache}:{}", any())).join(",");
-    let change = text.parse().expect("these are names of policies");
+    let mut any = || policies[rng.below(policies.len() as u64) as usize].name();
+    CACHES.map(|cache| format!("{cache}:{}", any())).join(",")
+}
+
+/// The encoded command that changes the quotas. With several groups the inspectors change them.
+fn quota_change(cluster: &mut impl Cluster) -> Vec<u8> {
+    let change = draw_quotas(cluster.rng()).parse().expect("these are sizes");
+    Command::from(SetQuotas { change }).to_vec()
+}
+
+/// The encoded command that changes the policies.
+fn policy_change(cluster: &mut impl Cluster) -> Vec<u8> {
+    let change = draw_policies(cluster.rng()).parse().expect("these are names of policies");
     Command::from(SetEvictionPolicy { change, is_initial: false }).to_vec()
 }

@@ -6,11 +6,13 @@
 //! | `moves` | moves of slots, beside a lost quorum and dead standbys |
 //! | `expiry` | reads of a key that has just expired |
 //! | `bursts` | pipelines and transactions that meet the memory limits |
+//! | `quotas` | a database that fills its quota in each group |
 //! | `working_memory` | readers of a value that is long for the budget |
 
 mod bursts;
 mod expiry;
 mod moves;
+mod quotas;
 mod working_memory;
 
 use std::collections::BTreeMap;
@@ -21,6 +23,7 @@ use nodesync_base::types::Level;
 use self::bursts::burst_in_calm;
 use self::expiry::read_expired_keys_in_calm;
 use self::moves::{move_beside_dead_standbys, move_in_calm};
+use self::quotas::fill_quota_in_calm;
 use self::working_memory::{is_working_memory_free, read_long_value_in_calm};
 use super::stage::{ATTEMPTS, ClusterStage};
 use crate::linearizability::Action;
@@ -41,6 +44,7 @@ pub fn run_calm(stage: &mut ClusterStage) {
         search_in_calm,
         read_series_in_calm,
         read_expired_keys_in_calm,
+        fill_quota_in_calm,
         burst_in_calm,
         read_long_value_in_calm,
         remove_in_calm,

@@ -5,6 +5,7 @@ use std::time::Duration;
 use super::means::{A, B, C, end_doubt, leave_in_doubt, move_tag};
 use crate::groups::stage::{ClusterStage, Pending, follower};
 use crate::scenario::{HOLDS, OCCURS};
+use crate::stage::Stage;
 use crate::state::Address;
 
 const SECOND: Duration = Duration::from_secs(1);

@@ -10,6 +10,7 @@ use nodesync_base::types::Publication;
 use nodesync_groups::GroupInput;
 
 use self::Expected::{AllConstants, Any, Exactly};
+use crate::features::Feature;
 use crate::groups::running::RunningGroups;
 use crate::groups::worlds::Worlds;
 use crate::linearizability::Seen;
@@ -17,6 +18,7 @@ use crate::resp::{encoded, parse};
 use crate::stage::Stage;
 use crate::state::{Address, CONSTANTS, TAGS, constants, is_unserved};
 use crate::workloads::cluster::Cluster;
+use crate::workloads::greedy::{draw_policies, draw_quotas};
 
 /// The deadline of the constants, in milliseconds since 1970: years after the end of any run.
 const DEADLINE_MS: i64 = 1_900_000_000_000;
@@ -63,6 +65,8 @@ enum Purpose {
     Scan(String, Vec<Seen>),
     Sequence,
     AddUser(String),
+    /// New quotas and eviction policies for the caches of the greedy clients.
+    ShareMemory,
 }
 
 /// The right reply to a command.
@@ -136,12 +140,14 @@ impl Inspectors {
     }
 
     fn draw_purpose(&mut self, groups: &mut RunningGroups) -> Purpose {
+        let has_quotas = groups.worlds[0].plan().has(Feature::Quotas);
         match groups.worlds.rng.below(12) {
             _ if !groups.oracle.has_constants() => Purpose::WriteConstants,
             _ if groups.worlds.is_calm() => Purpose::Survey,
             0..3 => Purpose::Survey,
             3..5 => Purpose::Scan("0".into(), Vec::new()),
             5 => Purpose::AddUser(format!("u{}", self.tasks)),
+            6..8 if has_quotas => Purpose::ShareMemory,
             _ => Purpose::Sequence,
         }
     }
@@ -173,6 +179,13 @@ impl Inspectors {
             ]),
             Purpose::Scan(cursor, _) => commands.push((format!("SCAN {cursor} COUNT 4"), Any)),
             Purpose::AddUser(name) => commands.push((format!("ACL SETUSER {name} on"), done())),
+            Purpose::ShareMemory => {
+                let rng = &mut groups.worlds.rng;
+                commands.extend([
+                    (format!("CONFIG SET maxmemory-quota {}", draw_quotas(rng)), done()),
+                    (format!("CONFIG SET maxmemory-policy {}", draw_policies(rng)), done()),
+                ]);
+            }
             Purpose::Sequence => return self.draw_sequence(&mut groups.worlds),
         }
         commands
@@ -290,6 +303,7 @@ impl Inspectors {
                 self.all[place].calm_surveys += u64::from(groups.worlds.is_calm());
             }
             Purpose::Sequence => groups.worlds.coverage.count("pipelines over several slots"),
+            Purpose::ShareMemory => groups.worlds.coverage.count("changes of the quotas"),
             Purpose::AddUser(name) => {
                 groups.worlds.coverage.count("users added");
                 self.users.push(name);
