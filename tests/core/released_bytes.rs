@@ -38,6 +38,8 @@ use nodesync::wire::{self, Frame, LongMessage};
 /// Variants outside of commands that came after the last release, each with the file that guards
 /// it: a node may write one only above [`Level::RELEASED`]. (A command states its level itself.)
 const UNRELEASED: &[&str] = &[
+    "AwaitsQuota",   // src/groups/compat/responses.rs
+    "OverQuota",     // src/groups/compat/responses.rs
     "ReportApplied", // src/raft/replica/raft/applied.rs
 ];
 

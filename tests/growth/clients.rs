@@ -1,7 +1,7 @@
 //! The work of a command does not grow with the clients and users that it does not touch.
 //!
-//! A real node serves the other clients by TCP. The measured client runs on the test's thread, where
-//! the steps and allocations are counted. `/metrics` and the health checks read INFO.
+//! A real node serves the other clients by TCP. The measured client runs on the test's thread,
+//! where the steps and allocations are counted. `/metrics` and the health checks read INFO.
 
 use std::io::{BufRead, BufReader, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};

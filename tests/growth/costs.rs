@@ -24,13 +24,11 @@ const UNSTATED: &[(&str, &str)] = &[
     ("=> EXPIRE new 100", "one copy of a value, once after it was set"),
     ("HDEL longhash long", "an element is removed only once"),
     ("ZADD longzset 0 a 2 b 0 c 2 d", "the length of one value"),
-    ("XPENDING stream group", "the number of consumers; it only reads"),
     ("XTRIM groups MINID 2 DELREF", "its memory is a copy of the groups' names"),
     ("XTRIM groups MINID $few ACKED", "the store ends it after a million looks"),
     ("end\" 1 zset $k", "a script has its own limits of time and memory"),
     ("end\" 1 timed $k", "a script has its own limits of time and memory"),
     ("SWAPDB 0 1", "the store refuses more than 250,000 keys or 256 MB"),
-    ("=> RANDOMKEY", "the keys of one slot; it only reads"),
 ];
 
 /// The end of a case that may hold a tenth more memory than it states, because the store keeps up

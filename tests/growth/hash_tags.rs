@@ -6,7 +6,7 @@ use std::sync::Arc;
 use nodesync::commands::Command;
 use nodesync::persistence::Snapshots;
 use nodesync::service::{BackgroundStep, Sweeper};
-use nodesync::store::{Advice, PolicyInput, ResidencyPolicy, Walk, Writer};
+use nodesync::store::{PolicyInput, ResidencyPolicy, Walk, Writer};
 use nodesync::testing::MemoryDisk;
 use nodesync::testing::requests::{encoded, entry_at, raise_level};
 use nodesync::types::groups::key_slot;
@@ -31,7 +31,7 @@ fn write(writer: &mut Writer, time: u64, count: usize, request: impl Fn(usize) -
 fn writer_with(keys: usize) -> Writer {
     let mut writer = Writer::new();
     raise_level(&mut writer, Level::NEWEST);
-    let value = "v".repeat(100);
+    let value = "v".repeat(300);
     write(&mut writer, START, keys, |number| format!("SET {{app}}:{number} {value} EX 9999"));
     writer
 }
@@ -146,9 +146,8 @@ fn a_step_of_tiering_visits_a_part_of_a_slot() {
         let pages = Snapshots::new(Arc::new(MemoryDisk::new())).stored_pages();
         let clock = UnixTime(START);
         let input = PolicyInput { pages: &*pages, loaded_page_bytes: &|| 0, clock };
-        steps_of(|| {
-            assert_eq!(ResidencyPolicy::default().step(&mut writer, &input), Advice::Continue);
-        })
+        steps_of(|| _ = ResidencyPolicy::default().step(&mut writer, &input))
     });
+    assert!(first_step[0] > 1_000, "the step has visited no slot: {first_step:?}");
     assert_constant("tiering", first_step);
 }

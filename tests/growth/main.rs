@@ -30,6 +30,7 @@ mod low_memory;
 mod requests;
 #[path = "../protocol/scripted.rs"]
 mod scripted;
+mod scripts;
 mod shapes;
 mod short_lists;
 mod streaming;

@@ -69,7 +69,6 @@ pub enum Action {
     TrackReads(Vec<Key>),
     TrackWrites(Vec<Key>),
     EndTrackedWrites(Vec<ChangeSource>),
-    WaitForReplicas,
     WaitForEver,
     Delay(Duration),
     Flush,
@@ -409,11 +408,7 @@ impl BlockingPops for FakeNode {
 }
 
 impl WakeUps for FakeNode {
-    fn wake_at(&self, signal: &Signal) {
-        if matches!(signal, Signal::Replicas(_)) {
-            self.note(Action::WaitForReplicas);
-        }
-    }
+    fn wake_at(&self, _: &Signal) {}
 
     fn waker(&self) -> Waker {
         Waker::noop().clone()

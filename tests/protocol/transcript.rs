@@ -114,7 +114,6 @@ fn action(action: &Action) -> String {
             };
             format!("written by: {}", joined(sources.iter().map(source), " · "))
         }
-        Action::WaitForReplicas => "wait for replicas".into(),
         Action::WaitForEver => "wait for ever".into(),
         Action::Delay(delay) => format!("delay {} ms", delay.as_millis()),
         Action::Flush => "flush".into(),

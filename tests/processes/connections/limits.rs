@@ -1,5 +1,5 @@
-//! `maxclients` and `maxclients-per-user`: a user that leaks connections keeps out neither the other
-//! users nor the operator.
+//! `maxclients` and `maxclients-per-user`: a user that leaks connections keeps out neither the
+//! other users nor the operator.
 
 use nodesync::client::Connection;
 use rcgen::{CertificateParams, DnType};

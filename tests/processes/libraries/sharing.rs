@@ -125,7 +125,14 @@ fn assert_operator_sees_the_culprit(node: &Node) {
 
     let (_, status, errors) =
         tool::run(&format!("status --node {} --requirepass {PASSWORD}", node.port));
-    eprintln!("{status}{errors}\n{}", ask(&mut node.resp(), "INFO").text());
+    let status = status.split_whitespace().collect::<Vec<_>>().join(" ");
+    for finding in [
+        &format!("refuses logins of the user {}", greedy::USER),
+        &format!("database {} ", greedy::DATABASE),
+        "SCRIPT FLUSH",
+    ] {
+        assert!(status.contains(finding), "{finding}: {status}{errors}");
+    }
 }
 
 /// The applications and the greedy user connect to the two lowest nodes of the first group, which

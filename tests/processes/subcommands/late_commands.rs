@@ -228,18 +228,30 @@ fn a_close_overtakes_the_requests_that_a_frozen_node_has_not_taken() {
     assert!(settled_value(node, "k") == Reply::Nil);
 }
 
+/// Sends commands that a shutdown of the returned socket cancels. A close could come too late: a
+/// child that another test is starting has a copy of each socket until its `exec`.
+fn send_cancellable(node: &Node, requests: &[u8]) -> TcpStream {
+    let mut client = node.resp();
+    assert!(ask(&mut client, "CLIENT CAPA cancel-on-close").is_ok());
+    let mut socket = client.stream().try_clone().unwrap();
+    socket.write_all(requests).unwrap();
+    socket
+}
+
 #[test]
 fn a_cancelled_pipeline_begins_no_further_round_in_other_groups() {
     let _shared = shared();
     // Without transactions across groups, each write is a round of its own.
     let groups = Groups::halved([1, 1], &["--feature-level=7", "--request-timeout=600000"]);
     let keys = [groups.key_of(1, "first"), groups.key_of(2, "second"), groups.key_of(1, "third")];
-    let (mut connection, mut client) = (cancellable(groups.node(1)), groups.node(1).resp());
+    let mut client = groups.node(1).resp();
     groups.node(2).signal(Signal::STOP);
-    connection.send(&keys.each_ref().map(|key| request(&["SET", key, "old"])).concat()).unwrap();
+    let writes = keys.each_ref().map(|key| request(&["SET", key, "old"])).concat();
+    let socket = send_cancellable(groups.node(1), &writes);
     eventually("the first round is done", SOON, || client.get(&keys[0]));
     client.set(&keys[2], "new");
-    drop((connection, client));
+    socket.shutdown(Shutdown::Both).unwrap();
+    drop(client);
     groups.node(2).signal(Signal::CONT);
     await_no_clients(groups.node(1));
     assert_eq!(settled_value(groups.node(1), &keys[2]), *"new");
@@ -250,13 +262,13 @@ fn a_cancelled_transaction_across_groups_does_not_commit() {
     let _shared = shared();
     let groups = Groups::halved([1, 1], &["--request-timeout=600000"]);
     let (asked, keys) = (groups.node(1), [groups.key_of(1, "own"), groups.key_of(2, "other")]);
-    let (mut connection, writes) = (cancellable(asked), asked.info_number("strong_write_batches"));
+    let writes = asked.info_number("strong_write_batches");
     groups.node(2).signal(Signal::STOP);
-    connection.send(&request(&["MSET", &keys[0], "old", &keys[1], "old"])).unwrap();
+    let socket = send_cancellable(asked, &request(&["MSET", &keys[0], "old", &keys[1], "old"]));
     eventually("it has begun", SOON, || {
         (asked.info_number("strong_write_batches") > writes).then_some(())
     });
-    drop(connection);
+    socket.shutdown(Shutdown::Both).unwrap();
     groups.node(2).signal(Signal::CONT);
     await_no_clients(asked);
     assert_eq!(keys.map(|key| settled_value(asked, &key)), [Reply::Nil, Reply::Nil]);

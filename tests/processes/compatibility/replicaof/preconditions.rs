@@ -390,7 +390,7 @@ fn a_type_that_would_stop_a_link_is_named_before_the_link_begins() {
         say(&mut node.resp(), "SELECT 2, BF.ADD filter a");
         wait_for(node, "redis_replica_error", "MBbloom--");
         let check = migrate(node, &redis, "--switch-back --check");
-        assert_ends(check, 1, "in database 2: its type MBbloom-- is outside");
+        assert_ends(check, 1, "filter (database 2): its type MBbloom-- is outside");
     }
 }
 

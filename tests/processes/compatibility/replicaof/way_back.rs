@@ -238,7 +238,7 @@ fn a_failed_switch_back_lifts_its_fence_and_a_good_one_frees_the_replicas_of_red
     say(client, "JSON.SET doc $ 1");
     wait_for(node, "redis_replica_error", "ReJSON-RL");
     let tool = migrate(node, &redis, "--switch-back");
-    assert_ends(tool, 1, "in database 0: its type ReJSON-RL is outside Redis's core");
+    assert_ends(tool, 1, "doc: its type ReJSON-RL is outside Redis's core");
     let (_, out, _) = run(&format!("status --node {}", node.port));
     assert!(out.contains("cannot feed a replica of Redis: '...'"), "{out}");
     say(client, "DEL doc, FT.CREATE docs SCHEMA n TAG");

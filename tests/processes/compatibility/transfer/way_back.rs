@@ -110,7 +110,7 @@ fn the_cli_of_each_server_gets_all_data_from_any_node_or_an_error() {
     assert!(refusal("--rdb").contains("index") && !file.exists());
     say(leader, "FT.DROPINDEX docs");
     say(leader, "BF.ADD filter a");
-    assert!(refusal("--rdb").contains("filter: RDB has no form") && !file.exists());
+    assert!(refusal("--rdb").contains("'filter' in database 0: RDB has no form") && !file.exists());
     cluster.nodes[1..].iter_mut().for_each(|node| node.kill());
     let refusal = refusal("--rdb");
     assert!(refusal.contains("CLUSTERDOWN") || refusal.contains("TRYAGAIN"), "{refusal}");

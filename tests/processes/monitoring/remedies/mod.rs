@@ -20,6 +20,7 @@ mod memory;
 mod moves;
 mod raised;
 mod redis;
+mod scripts;
 mod settings;
 
 use nodesync::health::ConditionKind as Kind;
@@ -68,7 +69,7 @@ walk! {
     Unreachable: access::start_the_node, access::correct_the_login,
         access::correct_the_flags_of_tls, clients::log_in_as_an_administrator;
     MemoryFull: memory::delete_keys, memory::raise_maxmemory, memory::set_maxdisk,
-        memory::set_an_eviction_policy, memory::raise_maxdisk,
+        memory::set_an_eviction_policy, memory::raise_maxdisk, scripts::flush_the_scripts,
         #[ignore = "long: .ci/release"] memory::delete_keys_on_disk,
         #[ignore = "long: .ci/release"] memory::give_the_process_memory,
         #[ignore = "long: .ci/release"] memory::delete_keys_of_the_small_process;
@@ -115,6 +116,10 @@ walk! {
         memory::raise_the_limit_that_the_error_named;
     MaxclientsReached: clients::kill_the_leaked_clients, clients::restart_with_a_higher_maxclients;
     UserMaxclientsReached: clients::kill_the_clients_of_the_user, clients::raise_the_users_limit;
+    DatabaseFull: memory::delete_keys_of_the_database, memory::raise_the_quota,
+        memory::give_the_database_a_policy;
+    QuotasTooLarge: memory::lower_the_quotas, memory::raise_maxmemory_for_the_quotas;
+    ScriptMemoryHigh: scripts::flush_the_scripts, scripts::raise_the_bound;
     ResidentMemoryHigh: #[ignore = "long: .ci/release"] memory::give_the_process_memory,
         #[ignore = "long: .ci/release"] memory::delete_keys_of_the_small_process;
     DiskReserveReached: disks::delete_keys_for_space, disks::add_space, disks::flush_most_data,
@@ -136,7 +141,7 @@ walk! {
         settings::load_or_save_the_acl_file, settings::edit_the_feature_level,
         settings::edit_the_setting_standby, settings::demote_the_member,
         settings::list_the_other_members,
-        settings::edit_the_policy, settings::set_the_policy_back,
+        settings::edit_the_policy, settings::set_the_policy_back, settings::set_the_quotas_back,
         settings::give_the_node_the_public_key, credentials::write_the_present_password,
         credentials::mend_the_secret_file, credentials::give_it_the_lost_password;
     SettingUnequal: settings::start_all_with_the_same_value,
