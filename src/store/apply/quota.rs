@@ -32,6 +32,10 @@ use crate::Store;
 /// its result counts there too.
 const DRY_RUN_FACTOR: u64 = 4;
 
+/// Eviction makes room for at most this many eighths of a quota. A larger write would empty its
+/// database, and the evictor would then take the new key too, to regain its headroom.
+const EVICTABLE_EIGHTHS: u64 = 7;
+
 /// The bytes that writes add to each database.
 pub(crate) type GrowthByDatabase = BTreeMap<Database, u64>;
 
@@ -56,7 +60,8 @@ impl Usage {
 
     /// The bytes that a write may add now, or after evictions.
     fn growth_max(self) -> u64 {
-        if self.can_evict { self.free().max(self.quota.0) } else { self.free() }
+        let evictable = if self.can_evict { self.quota.0 / 8 * EVICTABLE_EIGHTHS } else { 0 };
+        self.free().max(evictable)
     }
 }
 

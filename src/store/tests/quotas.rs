@@ -87,6 +87,20 @@ fn a_write_passes_the_quota_by_at_most_a_sixteenth_whatever_its_estimate() {
 }
 
 #[test]
+fn consumers_drain_a_stream_at_the_quota() {
+    let mut writer = with_quota(Writer::new());
+    run(&mut writer, "XGROUP CREATE jobs workers 0 MKSTREAM");
+    let add = |id| run(&mut writer, &format!("XADD jobs {id}-0 job {}", "j".repeat(200)));
+    let added = (1..200).map(add).take_while(|outcome| *outcome != refusal()).count();
+    assert!(bytes(&writer, OWN) >= QUOTA);
+    for id in 1..=added {
+        let take = "XREADGROUP GROUP workers first COUNT 1 STREAMS jobs >";
+        assert_ne!(run(&mut writer, take), refusal());
+        assert_eq!(run(&mut writer, &format!("XACK jobs workers {id}-0")), Outcome::Integer(1));
+    }
+}
+
+#[test]
 fn move_copy_and_swapdb_count_for_their_destination() {
     let mut writer = with_quota(Writer::new());
     let from = &OTHER.qualify(b"k");
@@ -125,6 +139,8 @@ fn a_write_that_outruns_eviction_is_sent_back_without_the_next_client() {
     assert_eq!(effects(&mut writer, &commands[0].to_vec()), Outcome::AWAITS_EVICTION);
     // No eviction could make this one fit.
     assert_eq!(run(&mut writer, "SETRANGE new 20000 x"), refusal());
+    // This one would fit into the empty database, and be evicted at once.
+    assert_eq!(run(&mut writer, "SETRANGE new 15500 x"), refusal());
     // Without a key that its policy allows to evict, the database is just full.
     set_policies(&mut writer, "volatile-lru");
     assert_eq!(run(&mut writer, "SET k v"), refusal());
