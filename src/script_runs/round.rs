@@ -61,8 +61,6 @@ const LARGE_BYTES: usize = 16 << 20;
 pub(super) const SLICE: Duration = Duration::from_millis(20);
 
 const NO_SCRIPT: &str = "NOSCRIPT No matching script. Please use EVAL.";
-const TOO_MANY_SCRIPTS: &str = "OOM the loaded scripts and functions have reached \
-    'maxmemory-scripts': run SCRIPT FLUSH, or raise it";
 const WRITE_FLAG: &str = "ERR Can not execute a script with write flag using *_ro command.";
 
 /// The circumstances under which a unit runs.
@@ -554,7 +552,7 @@ impl Round {
                 if !is_known && !self.admits_script(caller, &sha, text.len()) {
                     // Another node may just have loaded it, or have flushed the scripts.
                     self.with(|it| it.check_fresh())?;
-                    return Ok(Reply::error(TOO_MANY_SCRIPTS));
+                    return Ok(Reply::error(Reply::TOO_MANY_SCRIPTS));
                 }
                 if let Err(error) = engine.compile(&sha, text) {
                     return Ok(script_reply(Resp::Error(error)));

@@ -128,6 +128,10 @@ impl Reply {
     /// `OK`.
     pub const OK: Reply = Reply::Simple("OK");
 
+    /// The error for a new script or function at `maxmemory-scripts`.
+    pub const TOO_MANY_SCRIPTS: &str = "OOM the loaded scripts and functions have reached \
+        'maxmemory-scripts': run SCRIPT FLUSH, or raise it";
+
     /// The reply to SCRIPT KILL while no script runs.
     pub const NOT_BUSY: Reply =
         Reply::Error(Cow::Borrowed("NOTBUSY No scripts in execution right now."));
@@ -212,10 +216,11 @@ impl Reply {
         }
     }
 
-    /// True for the OOM of a database at its quota.
+    /// True for the OOM of a quota: that of a database, or the bound on loaded scripts.
     pub fn is_over_quota(&self) -> bool {
         match self {
             Reply::Unserved(why) => matches!(why, Unserved::Rejected(Rejected::OverQuota(_))),
+            Reply::Error(text) if text == Reply::TOO_MANY_SCRIPTS => true,
             // The error has passed through a script, and Lua keeps only its text.
             Reply::Error(text) => {
                 text.strip_prefix("OOM ").is_some_and(|it| it.starts_with(Rejected::OVER_QUOTA))

@@ -392,7 +392,6 @@ fn memory(id: u32, report: &Report) -> Option<Condition> {
         let ago = report.number("last_oom_seconds_ago").filter(|ago| *ago < OOM_WARNING_SECONDS)?;
         let text = format!("answered OOM {ago} s ago ({})", memory_use(report));
         let remedy = match report.number("maxdisk") {
-            _ if let Some(remedy) = scripts::bound_remedy(report) => remedy,
             Some(1..) => "delete keys, or raise maxdisk or maxmemory at all members",
             _ => memory_remedy(report),
         };

@@ -23,8 +23,8 @@ pub fn memory_remedy(report: &Report) -> Option<&'static str> {
     (max > 0 && used > max / 100 * percent).then_some(FLUSH)
 }
 
-/// The remedy for a recent `OOM`, if scripts are near their bound.
-pub fn bound_remedy(report: &Report) -> Option<&'static str> {
+/// The remedy for scripts that are near their bound.
+fn bound_remedy(report: &Report) -> Option<&'static str> {
     let (used, max) = (report.number("used_memory_scripts")?, report.number("maxmemory_scripts")?);
     let remedy = "run `SCRIPT FLUSH`, delete functions, or raise maxmemory-scripts";
     (max > 0 && used > max / 100 * BOUND_PERCENT).then_some(remedy)

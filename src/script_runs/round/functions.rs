@@ -18,7 +18,7 @@ use nodesync_lua::{Call, Declared, Engine, Resp};
 use nodesync_protocol::{Caller, LibraryStep, Permits, Reply, ScriptCall, script_reply};
 
 use super::invocation::Callee;
-use super::{Round, TOO_MANY_SCRIPTS, WRITE_FLAG};
+use super::{Round, WRITE_FLAG};
 use crate::host::{Interrupted, ScriptTask};
 
 /// The longest name of a library or a function.
@@ -105,7 +105,7 @@ impl Round {
                 match self.draft(engine, step, caller, &mut draft) {
                     Ok(_) if !self.admits_libraries(caller, &libraries, &draft.result) => {
                         self.with(|it| it.check_fresh())?;
-                        (Reply::error(TOO_MANY_SCRIPTS), 0)
+                        (Reply::error(Reply::TOO_MANY_SCRIPTS), 0)
                     }
                     Ok(reply) => {
                         self.with(|workspace| {

@@ -128,6 +128,7 @@ fn the_bound_on_scripts_refuses_only_the_new_texts_of_a_user_that_has_loaded_muc
     assert_eq!(load(0), loaded[0]);
     let library = format!("{LIBRARY} --{}", "x".repeat(60_000));
     assert!(is_refusal(&hog.call(&["FUNCTION", "LOAD", &library]).unwrap()));
+    assert_eq!(groups.node(1).resp().info("last_oom_seconds_ago"), "-1", "the node has memory");
 
     let keys = [1, 2].map(|group| groups.key_of(group, "key"));
     for (number, sha) in loaded.iter().enumerate() {
