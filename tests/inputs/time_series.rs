@@ -8,7 +8,7 @@
 use nodesync::codec::Reader;
 use nodesync::commands::{Command, Edit, EditContext};
 use nodesync::testing::replay::with_parsed;
-use nodesync::types::{UnixTime, WorkingMemory};
+use nodesync::types::{Level, UnixTime, WorkingMemory};
 use nodesync::values::time_series::{Options, Sample};
 use nodesync::values::{Collection, Kind};
 
@@ -54,6 +54,7 @@ fn edit(rows: &mut Collection, edit: &Edit<'_>) {
         key: b"k",
         now: UnixTime(1_000),
         time_of_fields: UnixTime(1_000),
+        level: Level::NEWEST,
         wants_outcome: true,
         memory: &WorkingMemory::default(),
         moved: None,
