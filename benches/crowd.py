@@ -8,7 +8,7 @@ every client at once connects to the next one, logs in and writes a key. An atte
 refused, if it gets an error, or if it takes a minute; the client then tries again. Valkey's replica is promoted before
 the clients come, and NodeSync's election runs meanwhile. The processor time is that of both surviving servers.
 
-NODESYNC names the program, and the last of RIVAL_SERVERS a valkey-server with TLS. Needs openssl and `pip install redis`.
+NODESYNC names the program, and the last of RIVAL_SERVERS a valkey-server with TLS. It needs openssl and redis-py.
 """
 
 import argparse
@@ -71,7 +71,8 @@ def common_flags(folder: Path, port: int, clients: int) -> list[str]:
 def nodesync(folder: Path, clients: int) -> System:
     program, ports = os.environ.get("NODESYNC", "target/release/nodesync"), free_ports(3)
     lines = [
-        [program, str(port), *(f"{HOST}:{peer}" for peer in ports if peer != port), *common_flags(folder, port, clients)]
+        [program, str(port), *(f"{HOST}:{peer}" for peer in ports if peer != port)]
+        + common_flags(folder, port, clients)
         for port in ports
     ]
     return System(Server("NodeSync", ports[-1], lines, folder / "nodesync.log"), ports, lambda: None)
