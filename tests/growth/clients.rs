@@ -111,7 +111,9 @@ fn no_command_visits_the_other_clients_or_users() {
             std::thread::yield_now();
         }
         // The first calls grow the connection's buffers.
-        COMMANDS.map(|line| measured.count(line));
+        for line in COMMANDS {
+            measured.count(line);
+        }
         COMMANDS.map(|line| measured.count(line))
     });
     for (line, (few, many)) in COMMANDS.iter().zip(few.iter().zip(many)) {
