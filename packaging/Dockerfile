@@ -4,7 +4,7 @@
 #   docker build --file packaging/Dockerfile --tag nodesync \
 #       --build-arg NODESYNC_COMMIT="$(git rev-parse --short=12 HEAD)" .
 
-FROM rust:1.95-slim-bookworm AS build
+FROM rust:1.100-slim-bookworm AS build
 # For Luau, the interpreter of scripts.
 RUN apt-get update && apt-get install --yes --no-install-recommends g++
 WORKDIR /source

@@ -162,7 +162,7 @@ fn update(copy: &Path, path: &Path, mutants: &[Mutant]) {
 fn build(mutants: &[Mutant]) -> PathBuf {
     let copy = Path::new(env!("CARGO_TARGET_TMPDIR")).join("mutants");
     // Cargo demands the file of each target that a manifest names.
-    for path in ["src", "benches", "examples", "tests", "Cargo.toml", "Cargo.lock"] {
+    for path in ["src", "benches", "examples", "tests", "build.rs", "Cargo.toml", "Cargo.lock"] {
         update(&copy, Path::new(path), mutants);
     }
     let mut cargo = Command::new(env!("CARGO"));

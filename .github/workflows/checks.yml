@@ -24,7 +24,7 @@ jobs:
     timeout-minutes: 240
     # `.ci/install` expects Debian 12 and root, and the tests keep their data in /dev/shm.
     container:
-      image: rust:1.95-bookworm
+      image: rust:1.100-bookworm
       options: --init --shm-size 8g
     env:
       SCRIPT: ${{ inputs.script || (github.event_name == 'schedule' && 'nightly') || 'run' }}
@@ -34,7 +34,7 @@ jobs:
           fetch-depth: 0 # tests read the released versions
       - uses: actions/setup-node@v5
         with:
-          node-version: 20
+          node-version: 26
       - uses: mamba-org/setup-micromamba@v2
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
       - run: rustup component add clippy rustfmt
@@ -50,5 +50,5 @@ jobs:
     timeout-minutes: 90
     steps:
       - uses: actions/checkout@v5
-      - run: rustup toolchain install 1.95 --component clippy && rustup default 1.95
+      - run: rustup toolchain install 1.100 --component clippy && rustup default 1.100
       - run: .ci/macos

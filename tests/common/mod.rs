@@ -106,14 +106,13 @@ pub fn binary() -> &'static Path {
     })
 }
 
-/// Builds the release program, which lies beside the directory `deps`, which holds this executable.
+/// Builds the release program, and returns its path.
 fn built() -> PathBuf {
     let mut cargo = Command::new(env!("CARGO"));
     cargo.args(["build", "--release", "--package", "nodesync"]);
     let status = cargo.current_dir(env!("CARGO_MANIFEST_DIR")).status().unwrap();
     assert!(status.success(), "nodesync cannot be built");
-    let this = std::env::current_exe().unwrap();
-    this.ancestors().nth(2).unwrap().join("nodesync")
+    PathBuf::from(env!("CARGO_TARGET_TMPDIR")).with_file_name("release/nodesync")
 }
 
 /// Lets Python keep its compiled modules, outside of the source. Otherwise each program would take

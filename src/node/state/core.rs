@@ -111,7 +111,7 @@ pub struct Core {
 }
 
 /// Distinct peer ids. Those of a group of usual size need no allocation.
-type PeerIds = SmallVec<[NodeId; 8]>;
+type PeerIds = SmallVec<NodeId, 8>;
 
 /// Routes the effects of one turn into the queues, and notes the links that got messages.
 struct EffectRouter<'a> {

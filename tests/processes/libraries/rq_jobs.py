@@ -1,4 +1,4 @@
-"""RQ up to 1.11: newer ones keep results in streams."""
+"""RQ: a worker does each job once, and its result arrives."""
 
 import time
 
@@ -9,9 +9,9 @@ from rq import Queue
 
 def result(job):
     end = time.monotonic() + 30
-    while job.result is None and time.monotonic() < end:
+    while job.return_value() is None and time.monotonic() < end:
         time.sleep(0.01)
-    return job.result
+    return job.return_value()
 
 
 if __name__ == "__main__":

@@ -179,7 +179,7 @@ impl Raft {
     /// The highest position that a majority of the voters has reached.
     pub fn reached_by_majority(&self, position: impl Fn(NodeId) -> Index) -> Index {
         let voters = self.members().iter().filter(|member| member.is_voter());
-        let mut positions = SmallVec::<[Index; 8]>::new();
+        let mut positions = SmallVec::<Index, 8>::new();
         voters.for_each(|member| positions.push(position(member.id)));
         quorum::reached_by_majority(&mut positions)
     }
