@@ -184,10 +184,13 @@ fn summary(message: &Message) -> (Purpose, String) {
         Message::FetchState { .. } => (Replication, "fetch my state".into()),
         Message::FetchRefused => (Replication, "snapshot, please".into()),
         Message::ReportApplied { index } => (Replication, format!("applied {index}?")),
+        Message::Durable { index } => (Replication, format!("I have {index}")),
         Message::Forward(_) => (Service, "write, please".into()),
         Message::Refuse { .. } => (Service, "refused".into()),
         Message::ReadIndex { .. } => (Service, "may I read?".into()),
-        Message::ReadIndexReply { index, .. } => (Service, format!("read at {index}")),
+        Message::ReadIndexReply { index, .. } | Message::ReadIndexAhead { index, .. } => {
+            (Service, format!("read at {index}"))
+        }
         Message::Stamp { .. } => (Service, "stamp, please".into()),
         Message::Stamped(_) => (Service, "stamped".into()),
         Message::Spread(_) => (Service, "copy of writes".into()),

@@ -70,6 +70,10 @@ pub fn message(message: &Message) -> String {
         Message::FetchState { index } => format!("fetch the state from {index} on"),
         Message::FetchRefused => "wants the whole snapshot".into(),
         Message::ReportApplied { index } => format!("report once {index} is applied"),
+        Message::Durable { index } => format!("announces {index} as durable"),
+        Message::ReadIndexAhead { position, index } => {
+            format!("read {position} is at {index}, which is durable")
+        }
     }
 }
 

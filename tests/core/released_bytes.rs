@@ -38,9 +38,11 @@ use nodesync::wire::{self, Frame, LongMessage};
 /// Variants outside of commands that came after the last release, each with the file that guards
 /// it: a node may write one only above [`Level::RELEASED`]. (A command states its level itself.)
 const UNRELEASED: &[&str] = &[
-    "AwaitsQuota",   // src/groups/compat/responses.rs
-    "OverQuota",     // src/groups/compat/responses.rs
-    "ReportApplied", // src/raft/replica/raft/applied.rs
+    "AwaitsQuota",    // src/groups/compat/responses.rs
+    "Durable",        // src/raft/replica/raft/follower_commit.rs
+    "ReadIndexAhead", // src/raft/replica/raft/follower_commit.rs
+    "OverQuota",      // src/groups/compat/responses.rs
+    "ReportApplied",  // src/raft/replica/raft/applied.rs
 ];
 
 /// Bytes of a frame's length and checksum.

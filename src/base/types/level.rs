@@ -486,6 +486,9 @@ rules! {
     /// A follower reports the index that it has applied, in its heartbeats and on request.
     reports_applied: Level(11),
 
+    /// One of three voters commits an entry itself, once the leader has announced it as durable.
+    followers_commit: Level(11),
+
     /// The empty poll of a known consumer is a read. A later entry notes the time of the poll.
     has_empty_polls: Level::EMPTY_POLLS,
 

@@ -76,7 +76,8 @@ fn two_voters(report: &Report) -> Option<Condition> {
 
 fn disks(report: &Report) -> Option<Condition> {
     if report.is("disks_stop_reads", "yes") {
-        let cause = "too few disks have space for a change of leader: strong reads and writes fail";
+        let cause =
+            "too few disks have space to decide the last entries: strong reads and writes fail";
         return Some(Condition::new(Kind::NoDiskSpace, cause, ADD_SPACE));
     }
     let cause = "too few disks have space: writes that add data are refused";

@@ -99,6 +99,20 @@ pub enum Message {
         /// A committed index that the receiver has acknowledged.
         index: Index,
     },
+    /// The leader announces that its log is durable up to `index`, and that the receiver's copy
+    /// makes a majority (`raft/follower_commit.rs`). From level 11 on.
+    Durable {
+        /// An index that the leader has not committed.
+        index: Index,
+    },
+    /// The answer to a `ReadIndex` while a follower may have committed more than the leader. It is
+    /// also a `Durable` for `index`. From level 11 on.
+    ReadIndexAhead {
+        /// The request's number.
+        position: u64,
+        /// Every write that was acknowledged before the request lies at or before this index.
+        index: Index,
+    },
 }
 
 /// A sign of life, with the positions that repair a lost message.
@@ -115,6 +129,9 @@ pub struct Heartbeat {
     /// From a follower: its store has applied the log up to here. 0 in the echo of a read round,
     /// and below level 11.
     pub applied: Index,
+    /// From a voter to its leader: it has committed no later entry by an announcement. 0 from any
+    /// other node, and below level 11.
+    pub durable: Index,
     /// From a leader: its current read round. A follower that sees a new one answers at once.
     pub read_round: u64,
     /// From a follower: the echo, the latest read round that it has seen in this term.

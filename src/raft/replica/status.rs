@@ -92,7 +92,7 @@ pub struct Status {
     pub disk_data_max: Option<u64>,
     /// True while writes that add data are refused, because too few disks have space.
     pub disks_refuse_data: bool,
-    /// True while full disks keep the group from a leader that knows its commit index.
+    /// True while full disks keep the group from a leader that knows which entries are committed.
     pub disks_stop_reads: bool,
     /// True if its latest snapshot has found no space.
     pub snapshot_failed: bool,

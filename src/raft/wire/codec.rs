@@ -40,6 +40,8 @@ pub(super) mod kind {
     pub const FETCH_REFUSED: u8 = 21;
     pub const REPAIR: u8 = 22;
     pub const REPORT_APPLIED: u8 = 23;
+    pub const DURABLE: u8 = 24;
+    pub const READ_INDEX_AHEAD: u8 = 25;
 }
 
 /// The content of a frame. The ends of the link are known from its handshake.
@@ -134,6 +136,11 @@ pub(super) fn put_content(envelope: &Envelope, out: &mut Vec<u8>, share: Share<'
         Message::FetchState { index } => with_index(out, kind::FETCH_STATE, term, *index),
         Message::FetchRefused => head(out, kind::FETCH_REFUSED, term),
         Message::ReportApplied { index } => with_index(out, kind::REPORT_APPLIED, term, *index),
+        Message::Durable { index } => with_index(out, kind::DURABLE, term, *index),
+        Message::ReadIndexAhead { position, index } => {
+            head(out, kind::READ_INDEX_AHEAD, term);
+            put_u64s(out, &[*position, *index]);
+        }
     }
 }
 
@@ -245,7 +252,8 @@ fn put_heartbeat(out: &mut Vec<u8>, heartbeat: &Heartbeat) {
             | u8::from(heartbeat.standby_memory_max.is_some()) << 2
             | u8::from(heartbeat.timing.is_some()) << 3
             | u8::from(has_limit && heartbeat.memory_limit.has_process()) << 4
-            | u8::from(heartbeat.applied > 0) << 5,
+            | u8::from(heartbeat.applied > 0) << 5
+            | u8::from(heartbeat.durable > 0) << 6,
     );
     put_u64s(out, heartbeat.standby_memory_max.as_slice());
     // One byte, from its lowest bit on. A memory limit, a headroom and a ticket stand at the end.
@@ -273,8 +281,10 @@ fn put_heartbeat(out: &mut Vec<u8>, heartbeat: &Heartbeat) {
     if let Some(timing) = &heartbeat.timing {
         timing.put(out);
     }
-    if heartbeat.applied > 0 {
-        out.put_u64_le(heartbeat.applied);
+    for index in [heartbeat.applied, heartbeat.durable] {
+        if index > 0 {
+            out.put_u64_le(index);
+        }
     }
 }
 
@@ -356,6 +366,11 @@ fn take_message(reader: &mut Reader<'_>, kind: u8, body: &Bytes) -> Result<Messa
         kind::FETCH_STATE => Message::FetchState { index: reader.u64("index")? },
         kind::FETCH_REFUSED => Message::FetchRefused,
         kind::REPORT_APPLIED => Message::ReportApplied { index: reader.u64("index")? },
+        kind::DURABLE => Message::Durable { index: reader.u64("index")? },
+        kind::READ_INDEX_AHEAD => Message::ReadIndexAhead {
+            position: reader.u64("position")?,
+            index: reader.u64("index")?,
+        },
         _ => return Err(Malformed("kind")),
     })
 }
@@ -406,7 +421,7 @@ fn take_heartbeat(reader: &mut Reader<'_>) -> Result<Heartbeat, Malformed> {
         // The fields are read in the order in which they stand here.
         voter: {
             standing = reader.u8("voter")?;
-            if standing >> 6 != 0 {
+            if standing >> 7 != 0 {
                 return Err(Malformed("voter"));
             }
             standing & 1 != 0
@@ -441,13 +456,14 @@ fn take_heartbeat(reader: &mut Reader<'_>) -> Result<Heartbeat, Malformed> {
         serves_queries: health & 32 != 0,
         request_ticket: (health & 64 != 0).then(|| reader.u64("request ticket")).transpose()?,
         timing: (standing & 8 != 0).then(|| Timing::take(reader).map(Box::new)).transpose()?,
-        applied: if standing & 32 != 0 { take_applied(reader)? } else { 0 },
+        applied: if standing & 32 != 0 { take_nonzero(reader, "applied index")? } else { 0 },
+        durable: if standing & 64 != 0 { take_nonzero(reader, "durable index")? } else { 0 },
     })
 }
 
-/// One byte form for each value: an applied index of 0 is left out.
-fn take_applied(reader: &mut Reader<'_>) -> Result<u64, Malformed> {
-    Some(reader.u64("applied index")?).filter(|index| *index > 0).ok_or(Malformed("applied index"))
+/// One byte form for each value: an optional index of 0 is left out.
+fn take_nonzero(reader: &mut Reader<'_>, field: &'static str) -> Result<u64, Malformed> {
+    Some(reader.u64(field)?).filter(|index| *index > 0).ok_or(Malformed(field))
 }
 
 fn take_append(reader: &mut Reader<'_>, body: &Bytes) -> Result<Append, Malformed> {

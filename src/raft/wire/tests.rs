@@ -108,6 +108,7 @@ fn heartbeat() -> impl Strategy<Value = Heartbeat> {
                 last,
                 matched,
                 applied: disk_headroom.map_or(0, u64::reverse_bits),
+                durable: founder.map_or(0, u64::reverse_bits),
                 read_round,
                 read_round_seen,
                 incarnation,
@@ -191,6 +192,8 @@ fn message() -> impl Strategy<Value = Message> {
         any::<u64>().prop_map(|index| Message::FetchState { index }),
         Just(Message::FetchRefused),
         any::<u64>().prop_map(|index| Message::ReportApplied { index }),
+        any::<u64>().prop_map(|index| Message::Durable { index }),
+        any::<[u64; 2]>().prop_map(|[position, index]| Message::ReadIndexAhead { position, index }),
     ]
 }
 

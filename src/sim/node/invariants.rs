@@ -98,6 +98,7 @@ impl Node<'_> {
         if !is_new {
             return;
         }
+        replicas[node].note_new_commit();
         eventual.commit(&entry.payload);
         // The checks across groups follow each group's log.
         if let Some(membership) = &mut self.membership {

@@ -23,6 +23,8 @@ pub struct ReplicaHistory {
     term: Term,
     /// The commit index after the previous step.
     commit: Index,
+    /// True if it has been the first node to learn of a commit in this step.
+    has_new_commits: bool,
     /// While it leads: the last index of its log when it began to.
     leads_from: Option<Index>,
     /// The number of committed entries in the cluster when the process began.
@@ -116,6 +118,11 @@ impl ReplicaHistory {
         Ok(())
     }
 
+    /// No other node has known that the entry just handed over is committed.
+    pub fn note_new_commit(&mut self) {
+        self.has_new_commits = true;
+    }
+
     /// The apply thread gets a snapshot in place of the entries up to `index`.
     pub fn note_snapshot(&mut self, index: Index) {
         self.handed = index;
@@ -128,6 +135,7 @@ impl ReplicaHistory {
         let queues = process.shell.replica().queue_sizes();
         let leads = process.shell.replica().is_leader();
         let has_counted = leads && self.leads_from.is_some() && commit > self.commit;
+        let follows = !leads && term == self.term && process.shell.replica().leader().is_some();
         let is_write = |handle: &&RequestHandle| matches!(handle, RequestHandle::Write(_));
         let waiting = process.shell.waiting().filter(is_write).count();
         let broken = if term < self.term || commit < self.commit {
@@ -135,6 +143,8 @@ impl ReplicaHistory {
         } else if has_counted && self.log.term_at(commit) != Some(term) {
             // Figure 8 needs two more changes of leader to lose such an entry, which is rare.
             Some("a leader commits only with an entry of its own term")
+        } else if follows && self.has_new_commits && self.log.term_at(commit) != Some(term) {
+            Some("a follower commits by itself only with an entry of its own term")
         } else if commit != self.handed {
             Some("all that is committed is applied")
         } else if queues.pending.0 > waiting {
@@ -157,6 +167,7 @@ impl ReplicaHistory {
         let replica = process.shell.replica();
         let (term, last, commit) = replica.position();
         self.term = term;
+        self.has_new_commits = false;
         let previous_commit = std::mem::replace(&mut self.commit, commit);
         if !process.serves {
             // A started node stops waiting while it has no leader, or a deposed one. The first

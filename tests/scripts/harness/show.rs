@@ -62,6 +62,10 @@ pub fn message(message: &Message) -> String {
         Message::FetchState { index } => format!("FetchState {index}"),
         Message::FetchRefused => "FetchRefused".to_owned(),
         Message::ReportApplied { index } => format!("ReportApplied {index}"),
+        Message::Durable { index } => format!("Durable {index}"),
+        Message::ReadIndexAhead { position, index } => {
+            format!("ReadIndexAhead {position} index={index}")
+        }
     }
 }
 

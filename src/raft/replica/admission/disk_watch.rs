@@ -166,8 +166,10 @@ impl DiskWatch {
 
     /// True if they also stop strong reads. A new leader cannot know whether an earlier one has
     /// acknowledged its uncommitted entries (Raft §5.4.2), so a read may neither see nor miss them.
+    /// The same holds for entries that were announced to a follower that has fallen silent.
     pub fn stops_reads(&self, raft: &Raft, peers: &Peers) -> bool {
-        let is_undecided = raft.log().term_at(raft.commit() + 1).is_some_and(|it| it < raft.term());
+        let is_undecided = raft.log().term_at(raft.commit() + 1).is_some_and(|it| it < raft.term())
+            || raft.announced_ahead().any(|(peer, _)| !peers.is_alive(peer));
         // A vote needs space in the log too.
         (is_undecided || raft.leader().is_none()) && self.stops_commits(raft, peers)
     }

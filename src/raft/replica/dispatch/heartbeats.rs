@@ -44,6 +44,7 @@ impl Replica {
             last: self.raft.log().last_index(),
             matched: self.raft.matched().min(taken),
             applied,
+            durable: self.raft.durable_for(to),
             read_round: self.raft.reads().round(),
             read_round_seen: self.raft.reads().round_seen(),
             incarnation: self.joining.incarnation(),
@@ -285,7 +286,7 @@ impl Replica {
         if let Some(lost) = self.raft.check_progress(now, from, heartbeat, timeout, effects) {
             self.receive_append_ack(now, from, lost, effects);
         }
-        self.raft.reads_mut().receive_echo(from, heartbeat.read_round_seen);
+        self.raft.reads_mut().receive_echo(from, heartbeat.read_round_seen, heartbeat.durable);
         if self.raft.finish_read_round(effects) {
             self.start_read_round(now, effects);
         }

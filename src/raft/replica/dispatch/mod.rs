@@ -409,6 +409,15 @@ impl Replica {
             Message::ReadIndexReply { position, index } => {
                 self.receive_read_index_reply(from, position, index, effects);
             }
+            Message::ReadIndexAhead { position, index } => {
+                self.raft.receive_read_index_ahead(position, index);
+                self.commit_announced(effects);
+                self.raft.release_reads_ahead(effects);
+            }
+            Message::Durable { index } => {
+                self.raft.receive_durable(index);
+                self.commit_announced(effects);
+            }
             Message::ReportApplied { index } => self.receive_report_applied(from, index, effects),
             Message::Campaign => self.receive_campaign(now, from, effects),
             Message::FetchState { index } => {
@@ -421,6 +430,7 @@ impl Replica {
 
     /// Takes in the report that all jobs up to `upto` are durable.
     fn persisted(&mut self, now: Now, upto: JobNo, effects: &mut Effects) {
+        let durable_before = self.raft.durable();
         if self.raft.persisted(upto) {
             self.latency.end_sync(now);
         }
@@ -438,6 +448,8 @@ impl Replica {
         }
         // The leader counts its own log only once it is durable (thesis §10.2.1).
         self.advance_commit(now, effects);
+        self.raft.announce_durable(durable_before, |peer| self.peers.is_fit(peer), effects);
+        self.commit_announced(effects);
     }
 
     fn drain_alarm(&mut self, now: Now, effects: &mut Effects) {

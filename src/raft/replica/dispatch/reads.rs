@@ -93,8 +93,11 @@ impl Replica {
         position: u64,
         effects: &mut Effects,
     ) {
-        if self.raft.is_confirmed_by(peer) && self.may_serve_reads(now, effects) {
-            return self.raft.answer_read_index(peer, position, effects);
+        if self.raft.is_confirmed_by(peer)
+            && self.may_serve_reads(now, effects)
+            && self.raft.answer_read_index(peer, position, self.peers.is_fit(peer), effects)
+        {
+            return;
         }
         self.raft.reads_mut().queue_request(peer, position);
         self.start_read_round(now, effects);

@@ -146,7 +146,8 @@ impl Replica {
         let Some(committed) = self.raft.advance_commit(now, delay, effects) else { return };
         self.apply(committed, effects);
         self.accepted.report_commit(self.raft.commit(), &mut self.pending, effects);
-        // Reads may have waited for the first commit of this term.
+        // Reads may have waited for an announced entry, or for the first commit of this term.
+        self.raft.finish_read_round(effects);
         self.start_read_round(now, effects);
     }
 
@@ -157,6 +158,14 @@ impl Replica {
             && let Some(committed) = self.raft.learn_commit(commit)
         {
             self.apply(committed, effects);
+        }
+        self.raft.release_reads_ahead(effects);
+    }
+
+    /// At a follower: commits the announced entries that its own disk holds too.
+    pub(super) fn commit_announced(&mut self, effects: &mut Effects) {
+        if let Some(index) = self.raft.durable_on_majority() {
+            self.learn_commit(index, effects);
         }
     }
 

@@ -1,5 +1,5 @@
 //! The commit index (Raft §5.3, §5.4.2): a leader advances it by counting copies, and a follower
-//! learns it from the leader.
+//! learns it from the leader, unless it can count the copies itself (`follower_commit.rs`).
 
 use std::time::Duration;
 
@@ -61,6 +61,11 @@ impl Raft {
                     && proposal.id.node != self.id
                     && let Some(progress) = leader.progress.get_mut(&proposal.id.node)
                 {
+                    // A follower with the announcement and its own copy needs no notice.
+                    let announced = leader.announced.get(&proposal.id.node);
+                    if announced.is_some_and(|index| progress.matched.min(*index) >= entry.index) {
+                        continue;
+                    }
                     progress.commit_wanted = entry.index;
                     effects.pull.push(proposal.id.node);
                 }

@@ -39,7 +39,7 @@ struct DiskJob {
 ///
 /// Invariant: the disk holds the present log up to `durable`, and will hold it up to a job's
 /// `last_index` once that job is done.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct Durability {
     durable: Index,
     /// The commit index on the disk.

@@ -10,6 +10,7 @@
 //! ```
 //! A campaign that times out begins again with pre-votes. The target of a transfer skips them.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use nodesync_base::clock::Now;
@@ -173,6 +174,7 @@ impl Raft {
             uncommitted_bytes: self.uncommitted().map(Entry::encoded_len).sum(),
             broadcast_at: Now(u64::MAX),
             applied_wanted: 0,
+            announced: BTreeMap::new(),
             transfer: None,
         });
         self.reads.begin_leading();

@@ -90,6 +90,11 @@ impl Membership {
         known(self.newest_committed()).or_else(|| known(self.latest()))
     }
 
+    /// True if the log has a list that is not known to be committed.
+    pub fn is_changing(&self) -> bool {
+        !self.later.is_empty()
+    }
+
     /// True if the latest list demotes this voter, and is not known to be committed.
     pub fn is_demoting(&self, id: NodeId) -> bool {
         let Some(((_, latest), earlier)) = self.later.split_last() else { return false };

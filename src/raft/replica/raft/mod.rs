@@ -45,6 +45,8 @@
 //!   death. Every node sends one to every other.
 //! - The link to a follower pulls its appends when it can write, so an append holds all entries
 //!   that have gathered.
+//! - With three voters a follower can commit an entry before the leader does, which saves its
+//!   clients a round trip. [`follower_commit`] argues why that is safe, and what reads must do.
 //! - A node that may have lost its disk has fewer rights until it has caught up ([`standing`]).
 //! - There are no reads by lease, and no joint consensus.
 
@@ -53,10 +55,13 @@ mod applied;
 mod commit;
 mod durability;
 mod election;
+mod follower_commit;
 mod heartbeat;
 mod membership;
 mod read;
 mod read_targets;
+#[cfg(test)]
+mod schedules;
 mod snapshot;
 mod standing;
 #[cfg(test)]
@@ -89,7 +94,7 @@ pub const TERM_MAX: Term = 1 << 62;
 /// Invariants: the term and the commit index never fall, a vote changes only with the term, and
 /// committed entries are never replaced. The positions are ordered as `base <= snapshot <= commit
 /// <= last`, which [`Raft::check`] verifies after each step.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct Raft {
     id: NodeId,
     /// `currentTerm` and `votedFor`, and this node's standing.
@@ -105,12 +110,14 @@ pub struct Raft {
     durability: Durability,
     /// In this term, the log is known to equal the leader's up to here.
     verified: Index,
+    /// In this term, the leader has announced that its log is durable up to here.
+    leader_durable: Index,
     /// The reads that wait for ReadIndex.
     reads: Reads,
 }
 
 /// A node's role in its term, with the state that the role needs.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 enum Role {
     Follower(Follower),
     PreCandidate(Votes),
@@ -118,7 +125,7 @@ enum Role {
     Leader(Leader),
 }
 
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 struct Follower {
     /// The leader of this term, if it is known and not gone.
     leader: Option<NodeId>,
@@ -129,14 +136,14 @@ struct Follower {
 }
 
 /// The votes that a (pre-)candidate has received.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 struct Votes {
     replies: BTreeMap<NodeId, bool>,
     /// The disk job with this candidate's own vote.
     job: JobNo,
 }
 
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 struct Leader {
     /// `nextIndex[]` and `matchIndex[]`.
     progress: BTreeMap<NodeId, Progress>,
@@ -148,6 +155,9 @@ struct Leader {
     broadcast_at: Now,
     /// Clients wait until the followers have applied the log up to here ([`applied`]).
     applied_wanted: Index,
+    /// The highest index that each follower may commit by itself ([`follower_commit`]). Unlike its
+    /// progress, that outlasts a new link and a change of members.
+    announced: BTreeMap<NodeId, Index>,
     transfer: Option<Transfer>,
 }
 
@@ -194,6 +204,7 @@ impl Raft {
             role: Role::follower(now),
             membership,
             verified: 0,
+            leader_durable: 0,
             reads: Reads::new(settings.boot),
         }
     }
@@ -305,6 +316,7 @@ impl Raft {
         self.hard.term = term;
         self.hard.vote = vote;
         self.verified = 0;
+        self.leader_durable = 0;
         self.reads.enter_term();
     }
 

@@ -11,12 +11,16 @@
 //! A follower's request is itself an echo: the follower sent it after its reads had arrived, and
 //! was in the leader's term then. If two nodes are a majority, the leader and this follower are
 //! one, and the leader answers at once.
+//!
+//! A follower may have committed more than the leader, so a read also covers the announced entries.
+//! `follower_commit.rs` has the argument.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use nodesync_base::clock::Now;
 use nodesync_base::types::{Index, NodeId, Rejected};
+use smallvec::SmallVec;
 
 use super::Raft;
 use super::read_targets::ReadTargets;
@@ -30,7 +34,7 @@ enum ReadWaiter {
 }
 
 /// The reads that wait at a leader.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 struct LeaderReads {
     /// Reads for the next round.
     open: Vec<ReadWaiter>,
@@ -40,6 +44,8 @@ struct LeaderReads {
     waiting: Vec<ReadWaiter>,
     /// The commit index when that round began.
     index: Index,
+    /// The followers that may have committed more by then, each with the index up to which.
+    ahead: SmallVec<(NodeId, Index), 2>,
     /// The latest round that each peer has echoed.
     echoes: BTreeMap<NodeId, u64>,
     targets: ReadTargets,
@@ -49,10 +55,15 @@ impl LeaderReads {
     fn has_echoed(&self, peer: NodeId) -> bool {
         self.echoes.get(&peer).is_some_and(|round| *round >= self.round)
     }
+
+    /// The index that covers every write that was acknowledged before the round began.
+    fn read_index(&self) -> Index {
+        self.ahead.iter().map(|(_, index)| *index).fold(self.index, Index::max)
+    }
 }
 
 /// The reads that wait at a follower.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 struct FollowerReads {
     /// Reads for the next request.
     open: Vec<ReadId>,
@@ -61,6 +72,8 @@ struct FollowerReads {
     /// The number of the latest request.
     position: u64,
     sent_at: Now,
+    /// The answer to that request, while it lies beyond this node's commit index.
+    index_ahead: Option<Index>,
 }
 
 impl FollowerReads {
@@ -71,6 +84,7 @@ impl FollowerReads {
         }
         self.position += 1;
         self.sent_at = now;
+        self.index_ahead = None;
         std::mem::swap(&mut self.waiting, &mut self.open);
         Some(self.position)
     }
@@ -89,7 +103,7 @@ impl FollowerReads {
 ///
 /// Invariants: `leader` exists exactly while this node leads. A read joins only a round or a
 /// request that begins after its arrival.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct Reads {
     leader: Option<LeaderReads>,
     follower: FollowerReads,
@@ -102,9 +116,13 @@ impl Reads {
     pub(super) fn new(boot: u64) -> Reads {
         // Each process of a node counts from a position of its own, so that a late answer to an
         // earlier process never matches a request of this one.
-        let position = boot << 20;
-        let follower =
-            FollowerReads { open: Vec::new(), waiting: Vec::new(), position, sent_at: Now(0) };
+        let follower = FollowerReads {
+            open: Vec::new(),
+            waiting: Vec::new(),
+            position: boot << 20,
+            sent_at: Now(0),
+            index_ahead: None,
+        };
         Reads { leader: None, follower, round_seen: 0 }
     }
 
@@ -131,6 +149,7 @@ impl Reads {
     pub(super) fn send_again(&mut self) {
         // A late answer must not match: the new leader may have committed more.
         self.follower.position += 1;
+        self.follower.index_ahead = None;
         self.follower.open.append(&mut self.follower.waiting);
     }
 
@@ -185,8 +204,17 @@ impl Reads {
     }
 
     /// Notes that a peer has echoed the rounds up to `round`, in a heartbeat of this term.
-    pub fn receive_echo(&mut self, peer: NodeId, round: u64) {
+    /// `durable` is that heartbeat's [`Raft::durable_for`].
+    pub fn receive_echo(&mut self, peer: NodeId, round: u64, durable: Index) {
         let Some(leader) = &mut self.leader else { return };
+        // The echo was sent after the reads had arrived. An entry that the peer's disk lacked even
+        // then had not been committed by that peer.
+        if round == leader.round
+            && durable > 0
+            && let Some((_, index)) = leader.ahead.iter_mut().find(|(id, _)| *id == peer)
+        {
+            *index = durable.min(*index);
+        }
         let echo = leader.echoes.entry(peer).or_default();
         // No peer can confirm a round that has not begun.
         *echo = round.min(leader.round).max(*echo);
@@ -230,7 +258,7 @@ impl Raft {
         }
     }
 
-    /// Step 1: true if this node leads, and its commit index covers all acknowledged writes.
+    /// Step 1: true if this node leads, and its commit index covers all earlier terms.
     pub fn knows_commit_index(&self) -> bool {
         // A new leader holds all committed entries (Leader Completeness), but does not know which
         // entries of former terms those are. The doubt ends once all of them are committed, as a
@@ -241,26 +269,29 @@ impl Raft {
     /// Begins a round for all open reads. Returns the peers that need a heartbeat; `None` for all.
     pub fn start_read_round(&mut self, now: Now, hedge_delay: Duration) -> Option<Vec<NodeId>> {
         debug_assert!(self.reads.needs_round() && self.knows_commit_index());
+        let ahead = self.announced_ahead().collect();
         let reads = self.reads.leader.as_mut()?;
         // Steps 2 and 3: note the commit index first, then confirm the leadership.
         reads.round += 1;
         reads.index = self.commit;
+        reads.ahead = ahead;
         std::mem::swap(&mut reads.waiting, &mut reads.open);
         reads.targets.begin(now, reads.round, hedge_delay)
     }
 
-    /// Answers the reads of the round under way, once a majority has echoed it. Returns true then.
+    /// Answers the reads of the round under way, once a majority has echoed it and its index is
+    /// committed. Returns true then.
     pub fn finish_read_round(&mut self, effects: &mut Effects) -> bool {
         let Some(reads) = &self.reads.leader else { return false };
         debug_assert!(self.is_leader(), "a deposed leader answers no read");
         let has_echoed = |id| id == self.id || reads.has_echoed(id);
-        if reads.waiting.is_empty() || !self.is_majority(has_echoed) {
+        let index = reads.read_index();
+        if reads.waiting.is_empty() || index > self.commit || !self.is_majority(has_echoed) {
             return false;
         }
         let Some(reads) = &mut self.reads.leader else { return false };
         let echoed = reads.echoes.iter().filter(|(_, round)| **round >= reads.round);
         reads.targets.finish(echoed.map(|(peer, _)| *peer));
-        let index = reads.index;
         for waiter in std::mem::take(&mut reads.waiting) {
             match waiter {
                 ReadWaiter::Local(id) => effects.reads.push((id, index)),
@@ -285,11 +316,48 @@ impl Raft {
         self.is_majority(|id| id == self.id || id == peer)
     }
 
-    /// Answers such a request at once.
-    pub fn answer_read_index(&self, peer: NodeId, position: u64, effects: &mut Effects) {
+    /// Answers such a request at once. Returns false if it needs a round after all: announced
+    /// entries are not committed here, and `peer` cannot commit them itself.
+    #[must_use]
+    pub fn answer_read_index(
+        &mut self,
+        peer: NodeId,
+        position: u64,
+        is_fit: bool,
+        effects: &mut Effects,
+    ) -> bool {
         debug_assert!(self.is_confirmed_by(peer) && self.knows_commit_index());
-        let answer = Message::ReadIndexReply { position, index: self.commit };
+        let answer = match self.announced_ahead().map(|(_, index)| index).max() {
+            None => Message::ReadIndexReply { position, index: self.commit },
+            Some(index) if is_fit && self.may_announce_to(peer) => {
+                self.note_announcement(peer, index);
+                Message::ReadIndexAhead { position, index }
+            }
+            Some(_) => return false,
+        };
         effects.send.push(self.envelope(peer, answer));
+        true
+    }
+
+    /// Takes in an answer that is also an announcement. Its reads wait here until this node has
+    /// committed `index`: a new leader may replace that entry, and must then be asked again.
+    pub fn receive_read_index_ahead(&mut self, position: u64, index: Index) {
+        self.receive_durable(index);
+        if position == self.reads.follower.position {
+            self.reads.follower.index_ahead = Some(index);
+        }
+    }
+
+    /// At a follower: releases those reads, if their index is committed by now.
+    #[inline]
+    pub fn release_reads_ahead(&mut self, effects: &mut Effects) {
+        let FollowerReads { position, index_ahead, .. } = &mut self.reads.follower;
+        let position = *position;
+        if let Some(index) = index_ahead.take_if(|index| *index <= self.commit)
+            && let Some(leader) = self.leader()
+        {
+            self.receive_read_index_reply(leader, position, index, effects);
+        }
     }
 
     /// Releases the reads of the request that this node's leader has answered.

@@ -15,7 +15,7 @@ use nodesync_base::types::NodeId;
 const FULL_ROUND_INTERVAL: u64 = 16;
 
 /// A leader's choice of peers for its read rounds.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub struct ReadTargets {
     /// The peers whose echoes completed the latest round; empty while one is under way.
     fastest: Vec<NodeId>,

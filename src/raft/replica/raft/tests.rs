@@ -158,12 +158,12 @@ fn the_leaders_own_copy_counts_only_after_its_sync() {
 fn a_read_waits_for_an_echo_of_a_round_that_began_after_it() {
     let mut raft = leader(&[]);
     let effects = &mut Effects::default();
-    raft.reads_mut().receive_echo(TWO, 1);
+    raft.reads_mut().receive_echo(TWO, 1, 0);
     raft.read(ReadId(1), effects);
     raft.start_read_round(NOW, TIMEOUT);
     raft.read(ReadId(2), effects);
     assert!(!raft.finish_read_round(effects));
-    raft.reads_mut().receive_echo(TWO, 1);
+    raft.reads_mut().receive_echo(TWO, 1, 0);
     assert!(raft.finish_read_round(effects));
     assert_eq!(effects.reads, [(ReadId(1), 0)]);
     raft.step_down(NOW, Cause::QuorumLost, effects);
@@ -202,4 +202,22 @@ fn a_late_heartbeat_does_not_restart_the_takeover_delay_but_a_lost_log_does() {
 
     hear_shorter_log(&mut raft);
     assert!(!is_ready(&mut raft), "the probe has no answer");
+}
+
+#[test]
+fn an_announcement_commits_only_synced_entries_of_its_own_term() {
+    let mut raft = follower(&[1]);
+    raft.receive_durable(3);
+    append(&mut raft, 1, 1, &[2]);
+    raft.persisted(1);
+    assert_eq!(raft.durable_on_majority(), None, "figure 8");
+    append(&mut raft, 2, 2, &[TERM, TERM]);
+    assert_eq!(raft.durable_on_majority(), None, "it is not synced");
+    raft.persisted(2);
+    assert_eq!(raft.durable_on_majority(), Some(3));
+
+    raft.adopt_term(NOW, TERM + 1, &mut Effects::default());
+    append(&mut raft, 2, 2, &[TERM + 1]);
+    raft.persisted(3);
+    assert_eq!(raft.durable_on_majority(), None, "this leader has announced nothing");
 }
