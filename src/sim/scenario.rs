@@ -202,6 +202,9 @@ pub enum Scenario {
     LogDamage,
     /// Two nodes campaign in the same term.
     SplitVote,
+    /// Reads see a write that only a follower has committed. A new leader replaces announced
+    /// entries.
+    Announcements,
     /// Leaders fail while all disks are slow or all links are long.
     SlowFailovers,
     /// Clients wait through pauses without an error, and the timeouts shrink again afterwards.

@@ -2,6 +2,7 @@
 //! judgement follow it.
 
 mod elections;
+mod follower_commits;
 mod indexes;
 mod means;
 mod members;
@@ -15,6 +16,7 @@ mod working_memory;
 use self::elections::{
     campaign_with_foreign_log, campaign_with_stale_log, split_the_vote, vote_from_older_copy,
 };
+use self::follower_commits::strike_after_announcements;
 use self::indexes::{index_cold_documents, outrun_an_index};
 use self::means::await_level;
 use self::members::{
@@ -82,6 +84,7 @@ pub fn play(stage: &mut impl Stage, scenario: Scenario, options: &Options) -> Re
         Scenario::LogDamage => damage_the_log(stage),
         Scenario::ColdRaces => race_with_cold_values(stage),
         Scenario::SplitVote => split_the_vote(stage),
+        Scenario::Announcements => strike_after_announcements(stage),
         Scenario::SlowFailovers => fail_over_slowly(stage),
         Scenario::Pauses => pause_again_and_again(stage),
         Scenario::SickLeader => lose_the_lead_repeatedly(stage),
