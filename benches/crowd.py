@@ -117,13 +117,16 @@ class Crowd:
         reader, writer = await asyncio.open_connection(
             HOST, port, ssl=self.context, ssl_handshake_timeout=ATTEMPT_PATIENCE
         )
+        try:
+            for command in ("AUTH", PASSWORD), ("SET", f"client:{number}", "here"):
+                words = "".join(f"${len(word)}\r\n{word}\r\n" for word in command)
+                writer.write(f"*{len(command)}\r\n{words}".encode())
+                if (reply := await reader.readline()) != b"+OK\r\n":
+                    raise ConnectionError(reply)
+        except BaseException:
+            writer.transport.abort()
+            raise
         self.connections.append(writer)
-        for command in ("AUTH", PASSWORD), ("SET", f"client:{number}", "here"):
-            words = "".join(f"${len(word)}\r\n{word}\r\n" for word in command)
-            writer.write(f"*{len(command)}\r\n{words}".encode())
-            if (reply := await reader.readline()) != b"+OK\r\n":
-                writer.transport.abort()
-                raise ConnectionError(reply)
 
     async def enter(self, port: int, number: int) -> None:
         while True:

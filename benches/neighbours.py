@@ -141,6 +141,10 @@ def indexed_writes(load: Load) -> Round:
 
 
 def info_beside_blocked(load: Load) -> Round:
+    # This process holds the clients of both servers at once.
+    needed, (allowed, _) = 2 * load.count + SPARE_FILES, resource.getrlimit(resource.RLIMIT_NOFILE)
+    if needed > allowed:
+        raise SystemExit(f"this row needs {needed} open files, and may have {allowed}: lower --scale")
     for _ in range(load.count):
         client = load.connect()
         client.send(client.pack(["BLPOP", "jobs", 0]))

@@ -8,9 +8,9 @@
 //! A connection is *silent* since its latest [`Progress`]. Single bytes do not count, so a client
 //! gains nothing by trickling.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
-/// The longest silence of an unauthenticated connection.
+/// The longest silence of an unauthenticated connection, unless it is one of a large [`Crowd`].
 pub const LOGIN_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The least time for an answer across a network, with one retransmission.
@@ -19,8 +19,9 @@ const ANSWER_TIME: Duration = Duration::from_secs(1);
 /// The least time for a first message, which needs no round trip.
 const FIRST_MESSAGE_TIME: Duration = Duration::from_millis(20);
 
-/// The time that one process of a crowd may spend on each of its other connections.
-const CROWD_TIME_PER_CONNECTION: Duration = Duration::from_millis(2);
+/// The time that one process of a crowd may spend on each of its other connections. A handshake
+/// with P-384 takes a Python client about half of that.
+const CROWD_TIME_PER_CONNECTION: Duration = Duration::from_millis(6);
 
 /// A full node closes silent connections at one in this time. It then works through a whole backlog
 /// in a second, which is half the time that a peer waits for its handshake.
@@ -52,6 +53,35 @@ pub enum Pressure {
     Exhausted,
 }
 
+/// The largest recent number of unauthenticated connections. The last clients of a crowd have
+/// waited for all the others, although few connections are left by then.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Crowd {
+    size: usize,
+    /// Until then `size` does not fall.
+    ends_at: Option<Instant>,
+}
+
+impl Crowd {
+    /// Takes in that `count` connections are unauthenticated.
+    pub fn observe(&mut self, now: Instant, count: usize) {
+        if count >= self.size || self.ends_at.is_none_or(|end| end <= now) {
+            self.size = count;
+            self.ends_at = Some(now + self.turn_time());
+        }
+    }
+
+    /// The time in which one process serves each of these connections once.
+    fn turn_time(self) -> Duration {
+        CROWD_TIME_PER_CONNECTION * u32::try_from(self.size).unwrap_or(u32::MAX)
+    }
+
+    /// The longest silence of one of these connections.
+    pub fn login_timeout(self) -> Duration {
+        self.turn_time().max(LOGIN_TIMEOUT)
+    }
+}
+
 impl Progress {
     /// All values, in their order.
     pub const ALL: [Progress; 6] = [
@@ -64,21 +94,20 @@ impl Progress {
     ];
 
     /// The silence after which a connection may be closed, if `count` are unauthenticated.
-    pub fn silence_max(self, pressure: Pressure, count: usize) -> Duration {
+    pub fn silence_max(self, pressure: Pressure, count: usize, crowd: Crowd) -> Duration {
         use Progress::{Answered, Closing, Connected, Handshaking, HelloBegun, Secured};
-        let count = u32::try_from(count).unwrap_or(u32::MAX);
-        let (least, per_connection) = match (pressure, self) {
-            (Pressure::AboveShare, HelloBegun | Handshaking | Secured) => return LOGIN_TIMEOUT,
+        let turnover = TURNOVER_TIME_PER_CONNECTION * u32::try_from(count).unwrap_or(u32::MAX);
+        match (pressure, self) {
+            (Pressure::AboveShare, HelloBegun | Handshaking | Secured) => crowd.login_timeout(),
             (Pressure::AboveShare, Closing | Connected | Answered) => {
-                (ANSWER_TIME, CROWD_TIME_PER_CONNECTION)
+                crowd.turn_time().max(ANSWER_TIME)
             }
             (Pressure::Exhausted, Closing | Connected | HelloBegun) => {
-                (FIRST_MESSAGE_TIME, TURNOVER_TIME_PER_CONNECTION)
+                turnover.clamp(FIRST_MESSAGE_TIME, LOGIN_TIMEOUT)
             }
             (Pressure::Exhausted, Answered | Handshaking | Secured) => {
-                (ANSWER_TIME, TURNOVER_TIME_PER_CONNECTION)
+                turnover.clamp(ANSWER_TIME, LOGIN_TIMEOUT)
             }
-        };
-        (per_connection * count).clamp(least, LOGIN_TIMEOUT)
+        }
     }
 }

@@ -16,7 +16,7 @@ use nodesync_protocol::Profile;
 use parking_lot::Mutex;
 use rustix::net::{RecvFlags, recv};
 
-use super::silence::{LOGIN_TIMEOUT, Pressure, Progress};
+use super::silence::{Crowd, Pressure, Progress};
 
 /// The line for a client that has not authenticated in time. The first word is Redis's.
 const TOO_LATE: &[u8] = b"-NOAUTH no AUTH within 10 seconds\r\n";
@@ -34,6 +34,7 @@ struct PendingLogins {
     present: BTreeMap<u64, PendingLogin>,
     /// The connections that are not being closed, in the order in which they give way.
     queue: BTreeSet<QueuePosition>,
+    crowd: Crowd,
     /// True if clients may ask the node for the leader's address, as they ask Redis Sentinel,
     /// without AUTH.
     has_open_discovery: bool,
@@ -278,7 +279,8 @@ impl UnauthenticatedConnections {
     pub fn close_silent(&self, now: Instant, pressure: Pressure, count: usize) {
         let mut table = self.0.lock();
         let is_silent = |position: &&QueuePosition| {
-            let silence_max = position.progress.silence_max(pressure, table.present.len());
+            let silence_max =
+                position.progress.silence_max(pressure, table.present.len(), table.crowd);
             position.silent_since + silence_max <= now
                 && table.awaits_bytes(position)
                 && !table.present[&position.number].has_unread_bytes()
@@ -291,11 +293,13 @@ impl UnauthenticatedConnections {
         }
     }
 
-    /// Closes the connections that have been silent for [`LOGIN_TIMEOUT`]. Returns the addresses of
-    /// those that had to authenticate.
+    /// Closes the connections that have been silent for [`Crowd::login_timeout`]. Returns the
+    /// addresses of those that had to authenticate.
     pub fn close_overdue(&self, now: Instant) -> Vec<IpAddr> {
         let mut table = self.0.lock();
-        let Some(latest) = now.checked_sub(LOGIN_TIMEOUT) else { return Vec::new() };
+        let count = table.present.len();
+        table.crowd.observe(now, count);
+        let Some(latest) = now.checked_sub(table.crowd.login_timeout()) else { return Vec::new() };
         let mut overdue = Vec::new();
         for progress in Progress::ALL {
             let end = QueuePosition { progress, silent_since: latest, number: u64::MAX };
@@ -323,6 +327,7 @@ mod tests {
     use std::time::Duration;
 
     use super::*;
+    use crate::clients::silence::LOGIN_TIMEOUT;
 
     const HOME: IpAddr = IpAddr::V4(std::net::Ipv4Addr::LOCALHOST);
     const ANSWER: Duration = Duration::from_secs(1);
@@ -399,6 +404,20 @@ mod tests {
         served.guard.set_awaits_bytes(false);
         table.close_silent(Instant::now() + LOGIN_TIMEOUT, Pressure::Exhausted, 3);
         assert_eq!(table.count(), 3);
+    }
+
+    #[test]
+    fn the_last_client_of_a_large_crowd_has_time_for_the_handshakes_of_all_others() {
+        let table = UnauthenticatedConnections::new(false);
+        let last = [Progress::Connected, Progress::Handshaking].map(|it| connect(&table, it));
+        let others: Vec<_> = (0..10_000).map(|_| table.register(HOME)).collect();
+        let start = last[1].silent_since();
+        assert!(table.close_overdue(start).is_empty());
+        drop(others);
+        assert!(table.close_overdue(start + 5 * LOGIN_TIMEOUT).is_empty());
+        table.close_silent(start + 5 * LOGIN_TIMEOUT, Pressure::AboveShare, 2);
+        assert_eq!(table.count(), 2);
+        assert_eq!(table.close_overdue(start + 7 * LOGIN_TIMEOUT), [HOME; 2]);
     }
 
     #[test]
