@@ -17,6 +17,7 @@ const INSTANT: Duration = Duration::from_millis(20);
 pub(super) fn strike_after_announcements(stage: &mut impl Stage) {
     // A leader serves reads only after its first write.
     expect(stage, LEADER, "SET key 0", "OK");
+    read_beside_late_disks(stage);
     read_beside_late_heartbeats(stage);
     read_after_a_restart(stage);
     replace_announced_entries(stage);
@@ -35,6 +36,18 @@ fn acknowledges(envelope: &Envelope) -> bool {
 
 fn stall_disk(stage: &mut impl Stage, node: usize, time: Duration) {
     stage.machines()[node].disk_stalled_until = stage.now() + time;
+}
+
+/// Only the leader's disk has the announced entry when the other follower asks for a read.
+fn read_beside_late_disks(stage: &mut impl Stage) {
+    for node in [FOLLOWER, SUCCESSOR] {
+        stall_disk(stage, node, MOMENT);
+    }
+    let writer = send_from_new_client(stage, FOLLOWER, "SET other 1");
+    stage.pass(INSTANT);
+    expect(stage, SUCCESSOR, "GET key", r#""0""#);
+    expect_reply(stage, writer, "OK");
+    stage.wait_for_idle_logs();
 }
 
 /// The follower answers its client, while its earlier heartbeats are still on their way. They say
