@@ -5,7 +5,7 @@
 
 All clients are connected to the leader of three nodes, or to a primary with two replicas. That server is killed, and
 every client at once connects to the next one, logs in and writes a key. An attempt fails if its connection is closed or
-refused, if it gets an error, or if it takes a minute; the client then tries again. Valkey's replica is promoted before
+refused, if it gets an error, or after three minutes; the client then tries again. Valkey's replica is promoted before
 the clients come, and NodeSync's election runs meanwhile. The processor time is that of both surviving servers.
 
 NODESYNC names the program, and the last of RIVAL_SERVERS a valkey-server with TLS. It needs openssl and redis-py.
@@ -31,8 +31,9 @@ from search_servers import Client, Server, free_ports
 HOST, PASSWORD = "127.0.0.1", "secret"
 KEYS = {"rsa": ["rsa:2048"], "ec": ["ec", "-pkeyopt", "ec_paramgen_curve:prime256v1"]}
 
-# In seconds: for one attempt, between two attempts of a client, and for the whole crowd.
-ATTEMPT_PATIENCE, RETRY_PAUSE, CROWD_PATIENCE = 60, 0.1, 600
+# In seconds: for one attempt, between two attempts of a client, and for the whole crowd. This process alone can need a
+# minute for 10,000 handshakes.
+ATTEMPT_PATIENCE, RETRY_PAUSE, CROWD_PATIENCE = 180, 0.1, 600
 
 # The clients that connect at a time before the failover, which is not measured.
 CALM_CLIENTS = 100

@@ -20,8 +20,8 @@ const ANSWER_TIME: Duration = Duration::from_secs(1);
 const FIRST_MESSAGE_TIME: Duration = Duration::from_millis(20);
 
 /// The time that one process of a crowd may spend on each of its other connections. A handshake
-/// with P-384 takes a Python client about half of that.
-const CROWD_TIME_PER_CONNECTION: Duration = Duration::from_millis(6);
+/// with P-384 can take a Python client half of that.
+const CROWD_TIME_PER_CONNECTION: Duration = Duration::from_millis(10);
 
 /// A full node closes silent connections at one in this time. It then works through a whole backlog
 /// in a second, which is half the time that a peer waits for its handshake.

@@ -417,7 +417,7 @@ mod tests {
         assert!(table.close_overdue(start + 5 * LOGIN_TIMEOUT).is_empty());
         table.close_silent(start + 5 * LOGIN_TIMEOUT, Pressure::AboveShare, 2);
         assert_eq!(table.count(), 2);
-        assert_eq!(table.close_overdue(start + 7 * LOGIN_TIMEOUT), [HOME; 2]);
+        assert_eq!(table.close_overdue(start + 11 * LOGIN_TIMEOUT), [HOME; 2]);
     }
 
     #[test]
