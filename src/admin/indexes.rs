@@ -156,7 +156,7 @@ pub fn parse(words: &[Vec<u8>]) -> Result<Definition, Error> {
 }
 
 fn pairs(map: &Reply) -> impl Iterator<Item = (Vec<u8>, &Reply)> {
-    items(map).chunks_exact(2).map(|pair| (word(&pair[0]), &pair[1]))
+    items(map).as_chunks().0.iter().map(|[name, value]| (word(name), value))
 }
 
 fn counted_list(option: &str, list: &Reply) -> Vec<Vec<u8>> {

@@ -25,7 +25,7 @@ const HOP_MICROS: u64 = 500;
 
 /// After 16 writes in flight, any further one meets the commit delay. With this time for a message
 /// that delay ends before the first commit, so it does not count as a wait for one.
-const SLOW_HOP_MICROS: u64 = 2_000;
+const SLOW_HOP_MICROS: u64 = 4_000;
 
 /// A pipeline repeats its pair of requests this often.
 pub const REPEATS: usize = 4;

@@ -31,8 +31,9 @@ const UNSTATED: &[(&str, &str)] = &[
     ("SWAPDB 0 1", "the store refuses more than 250,000 keys or 256 MB"),
 ];
 
-/// The end of a case that may hold a tenth more memory than it states, because the store keeps up
-/// to 128 KB of a script's effects decoded. Its other figures must hold.
+/// The end of a case that may hold a quarter more memory than it states. The store keeps up to
+/// 128 KB of a script's effects decoded, and the interpreter's heap grows by about 100 bytes for
+/// each key, which the script's own limit bounds. Its other figures must hold.
 const DECODED_EFFECTS: &str = "'INCR', key) end\" $k k{key:#}";
 
 /// The faults of a case: figures that fall short, or an excuse that it no longer needs.
@@ -66,7 +67,7 @@ fn shortfalls(small: &Measured, large: &Measured, decodes_effects: bool) -> Vec<
         let logged = request_len * STEPS_PER_BYTE + large.effort / WORK_PER_STEP;
         figures.push(("work toward a snapshot", steps, logged));
         let memory = stated.memory() + own_len * MEMORY_PER_BYTE;
-        figures.push(("stated memory", held, memory + u64::from(decodes_effects) * memory / 10));
+        figures.push(("stated memory", held, memory + u64::from(decodes_effects) * memory / 4));
     }
     figures.retain(|(_, counted, covered)| counted > covered);
     let shown = |(name, counted, covered)| format!("{name} covers {covered} of {counted}");

@@ -184,9 +184,7 @@ fn the_redis_crate_says_the_password() {
         let _: () = client.set("k", "v").unwrap();
         assert_eq!(client.get::<_, String>("k").unwrap(), "v");
         let error = try_connect(node, three, Some("barley")).err().expect("a wrong password");
-        // The client translates AUTH's errors, and passes on HELLO's unchanged.
-        let expected = if three { "WRONGPASS" } else { "AuthenticationFailed" };
-        assert!(error.to_string().contains(expected), "{error}");
+        assert_eq!(error.code(), Some("WRONGPASS"), "{error}");
         // In RESP2 the client sends nothing before its first command, so only that can fail.
         let refused = try_connect(node, three, None).and_then(|mut stranger| stranger.get("k"));
         let error = refused.map(|value: Option<String>| value).unwrap_err();

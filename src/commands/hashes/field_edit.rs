@@ -84,7 +84,7 @@ fn hgetex(args: Args<'_>) -> Parsed<'_> {
 fn hsetex(args: Args<'_>) -> Parsed<'_> {
     let Options { words, expiry, fields_exist, key_exists } =
         Options::read(args, true).map_err(Reply::Error)?;
-    let (names, values) = words.chunks_exact(2).map(|pair| (pair[0], pair[1])).unzip();
+    let (names, values) = words.as_chunks().0.iter().map(|&[name, value]| (name, value)).unzip();
     let action = FieldAction::Set { values, fields_exist, key_exists };
     edit(args, FieldEdit::new(names, expiry.unwrap_or(Expiry::Never), action))
 }

@@ -179,6 +179,7 @@ fn new_id(wanted: NewId, last: StreamId, now: u64) -> Result<StreamId, Outcome> 
 
 /// The name of a message that IDMPAUTO adds: a digest of its fields in any order.
 fn digest_of(words: &[&[u8]]) -> [u8; 16] {
-    let pairs = words.chunks_exact(2).map(|pair| xxh3_128_with_seed(pair[1], xxh3_64(pair[0])));
+    let pairs =
+        words.as_chunks().0.iter().map(|[name, value]| xxh3_128_with_seed(value, xxh3_64(name)));
     pairs.fold(0, u128::wrapping_add).to_le_bytes()
 }

@@ -185,7 +185,7 @@ impl<'a> RunningMigration<'a> {
         names.iter().for_each(|name| put_reads(name, &mut reads));
         let outcomes = self.read(reads.into()).map_err(Reply::Unserved)?;
         let (mut count, mut found) = (0, Vec::new());
-        for (name, outcomes) in names.iter().zip(outcomes.chunks_exact(READS_PER_KEY)) {
+        for (name, outcomes) in names.iter().zip(outcomes.as_chunks::<READS_PER_KEY>().0) {
             match outcomes {
                 [
                     Outcome::States(states),

@@ -82,12 +82,10 @@ pub(super) fn put_content(envelope: &Envelope, out: &mut Vec<u8>, share: Share<'
             put_append(out, append, share);
         }
         Message::AppendAck(AppendAck::Matched(index)) => {
-            head(out, kind::APPEND_MATCHED, term);
-            out.put_u64_le(*index);
+            with_index(out, kind::APPEND_MATCHED, term, *index);
         }
         Message::AppendAck(AppendAck::Received(index)) => {
-            head(out, kind::APPEND_RECEIVED, term);
-            out.put_u64_le(*index);
+            with_index(out, kind::APPEND_RECEIVED, term, *index);
         }
         Message::AppendAck(AppendAck::Missing { prev_index, hint_index, hint_term }) => {
             head(out, kind::APPEND_MISSING, term);

@@ -44,8 +44,8 @@ impl StateDigest {
         let sum = self.unread.iter().map(Record::digest).fold(self.sum, u64::wrapping_add);
         let mut bytes = [0; 24];
         let numbers = [sum, self.floor.0, self.latest.0];
-        for (place, number) in bytes.chunks_exact_mut(8).zip(numbers) {
-            place.copy_from_slice(&number.to_le_bytes());
+        for (place, number) in bytes.as_chunks_mut().0.iter_mut().zip(numbers) {
+            *place = number.to_le_bytes();
         }
         let records = xxh3_64(&bytes) ^ self.others;
         self.users.map_or(records, |users| records.rotate_left(1) ^ users)

@@ -179,7 +179,7 @@ fn argument(doc: &Reply) -> Argument {
 fn fields(reply: &Reply) -> Vec<(String, &Reply)> {
     match reply {
         Reply::Map(pairs) => pairs.iter().map(|(name, value)| (text(name), value)).collect(),
-        _ => items(reply).chunks_exact(2).map(|pair| (text(&pair[0]), &pair[1])).collect(),
+        _ => items(reply).as_chunks().0.iter().map(|[name, value]| (text(name), value)).collect(),
     }
 }
 

@@ -146,8 +146,8 @@ fn parse_digest(text: &[u8]) -> Result<[u8; 32], RuleError> {
     if text.len() != 2 * digest.len() {
         return Err(RuleError::Digest);
     }
-    for (byte, digits) in digest.iter_mut().zip(text.chunks_exact(2)) {
-        *byte = digit(digits[0])? << 4 | digit(digits[1])?;
+    for (byte, &[high, low]) in digest.iter_mut().zip(text.as_chunks().0) {
+        *byte = digit(high)? << 4 | digit(low)?;
     }
     Ok(digest)
 }

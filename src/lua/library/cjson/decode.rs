@@ -205,7 +205,7 @@ fn count(text: &[u8], belongs: impl Fn(&u8) -> bool) -> usize {
 
 /// Reads an escape such as `\u00e9`, or a surrogate pair. Returns the character and the length.
 fn unicode_escape(text: &[u8]) -> Option<(char, usize)> {
-    let units = text.chunks_exact(6).map_while(|escape| {
+    let units = text.as_chunks::<6>().0.iter().map_while(|escape| {
         let mut digits = escape.strip_prefix(b"\\u")?.iter();
         digits.try_fold(0, |unit, &digit| Some(unit << 4 | char::from(digit).to_digit(16)? as u16))
     });

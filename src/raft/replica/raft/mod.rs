@@ -60,8 +60,6 @@ mod heartbeat;
 mod membership;
 mod read;
 mod read_targets;
-#[cfg(test)]
-mod schedules;
 mod snapshot;
 mod standing;
 #[cfg(test)]

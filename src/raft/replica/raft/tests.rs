@@ -1,5 +1,7 @@
 //! The rules of the paper, each on one node of three. The tests of other parts use these nodes too.
 
+mod schedules;
+
 use nodesync_base::types::{Entry, Members, Payload, SnapshotMeta};
 
 use super::*;

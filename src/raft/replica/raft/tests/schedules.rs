@@ -16,7 +16,6 @@ use nodesync_base::types::{
     Entry, Level, MemberChange, Members, Payload, Proposal, RequestId, SnapshotMeta, Stamp,
 };
 
-use super::tests::{NOW, OWN, THREE, TWO};
 use super::*;
 use crate::replica::{AppendAck, Heartbeat, Pull, ReadId, Standing, WalRecord};
 
