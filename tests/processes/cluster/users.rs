@@ -88,8 +88,7 @@ fn the_connections_of_a_user_follow_its_rights() {
     let _shared = shared();
     let cluster = Cluster::start(3, &[]);
     let mut admin = cluster.nodes[2].resp();
-    for io in 0..2 {
-        let node = &cluster.nodes[io];
+    for node in &cluster.nodes[..2] {
         set_user(&mut admin, &["bob", "reset", "on", "nopass", "~*", "&news", "+@all"]);
         let [mut idle, mut listener, mut queued] = [0; 3].map(|_| log_in(node, "bob", "any"));
         listener.call(&["SUBSCRIBE", "news"]).unwrap();

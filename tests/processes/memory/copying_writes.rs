@@ -218,7 +218,10 @@ fn a_swap_of_databases_does_not_hold_the_documents_of_an_index_a_third_time() {
             await_documents(node, count);
         }
         eventually("the swap is done", SOON, || {
-            ask(&mut patient_client(node), "SWAPDB 0 1").is_ok().then_some(())
+            // A swap that was answered UNKNOWN may be done, and another one would undo it.
+            let client = &mut patient_client(node);
+            let keys = ask(client, "DBSIZE").number()?;
+            (keys == 0 || ask(client, "SWAPDB 0 1").is_ok()).then_some(())
         });
         await_documents(node, 0);
         node.kill();

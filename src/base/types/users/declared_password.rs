@@ -103,7 +103,7 @@ mod tests {
             ("c", Withdrawn, "c"),
             ("a c", Withdrawn, "a c"),
         ] {
-            let given = Some([0xbb; 32]).filter(|_| verdict != Withdrawn);
+            let given = (verdict != Withdrawn).then_some([0xbb; 32]);
             let changed = users(before).with_declared_password(given, former, &history, verdict);
             assert_eq!(changed.unwrap_or(users(before)), users(after), "{before}, {verdict:?}");
         }

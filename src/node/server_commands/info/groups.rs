@@ -73,7 +73,7 @@ pub fn groups(shared: &Shared) -> Vec<GroupView> {
     };
     // A cluster of one group has no layout.
     let Some(layout) = shared.store.layout() else {
-        return Some(own).filter(|_| !shared.is_outside()).into_iter().collect();
+        return if shared.is_outside() { Vec::new() } else { vec![own] };
     };
     // The gossip that the thread `groups` has collected.
     let picture = shared.groups.picture.lock().clone();

@@ -36,7 +36,7 @@ enum Step {
         leader: NodeId,
         follower: NodeId,
     },
-    Deliver(Envelope),
+    Deliver(Rc<Envelope>),
     Sync(NodeId),
     Elect {
         candidate: NodeId,
@@ -231,7 +231,7 @@ impl World {
     fn steps(&self) -> Vec<Step> {
         let Budget { writes, reads, elections, crashes } = self.budget;
         let mut steps: Vec<Step> =
-            self.network.values().map(|it| Step::Deliver((**it).clone())).collect();
+            self.network.values().map(|it| Step::Deliver(Rc::clone(it))).collect();
         for (&id, (node, _)) in &self.nodes {
             steps.extend((reads > 0).then_some(Step::Read(id)));
             steps.extend((crashes > 0).then_some(Step::Crash(id)));
@@ -262,7 +262,7 @@ impl World {
                 self.act(id, |node, effects| node.raft.read(ReadId(1), effects));
             }
             Step::Append { leader, follower } => self.append(leader, follower),
-            Step::Deliver(envelope) => self.deliver(envelope),
+            Step::Deliver(envelope) => self.deliver(Rc::unwrap_or_clone(envelope)),
             Step::Sync(id) => self.act(id, Node::sync),
             Step::Elect { candidate, voter } => {
                 self.budget.elections -= 1;
