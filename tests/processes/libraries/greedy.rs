@@ -26,6 +26,10 @@ const REFUSED_KEPT: usize = 120;
 /// time-out.
 const ENDLESS_SCRIPTS: usize = 6;
 
+/// The connections at each node that load scripts. Each load waits for its turn behind the user's
+/// endless scripts, so one connection makes fewer than two a second.
+const LOADERS: usize = 6;
+
 /// The pause between two requests of a habit, which leaves the processors to the nodes.
 const PAUSE: Duration = Duration::from_millis(10);
 
@@ -78,10 +82,17 @@ impl Greedy {
             greedy.repeat(port, greedy.writes.clone(), refusal, move |number| {
                 vec!["SET".into(), format!("junk:{port}:{number}"), payload()]
             });
-            greedy.repeat(port, greedy.loads.clone(), "maxmemory-scripts".into(), move |number| {
-                let script = format!("return '{port}:{number}:{}'", payload());
-                vec!["SCRIPT".into(), "LOAD".into(), script]
-            });
+            for loader in 0..LOADERS {
+                greedy.repeat(
+                    port,
+                    greedy.loads.clone(),
+                    "maxmemory-scripts".into(),
+                    move |number| {
+                        let script = format!("return '{port}:{loader}:{number}:{}'", payload());
+                        vec!["SCRIPT".into(), "LOAD".into(), script]
+                    },
+                );
+            }
             // With two groups, half of these scripts are forwarded.
             for slots in [LOWER, UPPER].into_iter().cycle().take(ENDLESS_SCRIPTS) {
                 let key = key_in(slots, "loop");
