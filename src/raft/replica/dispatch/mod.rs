@@ -410,9 +410,7 @@ impl Replica {
                 self.receive_read_index_reply(from, position, index, effects);
             }
             Message::ReadIndexAhead { position, index } => {
-                self.raft.receive_read_index_ahead(position, index);
-                self.commit_announced(effects);
-                self.raft.release_reads_ahead(effects);
+                self.receive_read_index_ahead(position, index, effects);
             }
             Message::Durable { index } => {
                 self.raft.receive_durable(index);

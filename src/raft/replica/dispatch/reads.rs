@@ -118,6 +118,17 @@ impl Replica {
         self.raft.receive_read_index_reply(from, position, index, effects);
     }
 
+    pub(super) fn receive_read_index_ahead(
+        &mut self,
+        position: u64,
+        index: Index,
+        effects: &mut Effects,
+    ) {
+        self.raft.receive_read_index_ahead(position, index);
+        // This releases the reads even without a new commit: a heartbeat may have brought it.
+        self.learn_commit(self.raft.durable_on_majority().unwrap_or_default(), effects);
+    }
+
     pub(super) fn read_after_tick(&mut self, now: Now, id: ReadId, effects: &mut Effects) {
         match &mut self.tick {
             Some(tick) => tick.add(id),
