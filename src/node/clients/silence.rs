@@ -53,27 +53,29 @@ pub enum Pressure {
     Exhausted,
 }
 
-/// The largest recent number of unauthenticated connections. The last clients of a crowd have
-/// waited for all the others, although few connections are left by then.
+/// The number of unauthenticated connections, at present and at its recent peak.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Crowd {
-    size: usize,
-    /// Until then `size` does not fall.
+    present: usize,
+    /// The last clients of a crowd have waited for all the others, although few are left by then.
+    peak: usize,
+    /// Until then `peak` does not fall.
     ends_at: Option<Instant>,
 }
 
 impl Crowd {
     /// Takes in that `count` connections are unauthenticated.
     pub fn observe(&mut self, now: Instant, count: usize) {
-        if count >= self.size || self.ends_at.is_none_or(|end| end <= now) {
-            self.size = count;
+        self.present = count;
+        if count >= self.peak || self.ends_at.is_none_or(|end| end <= now) {
+            self.peak = count;
             self.ends_at = Some(now + self.turn_time());
         }
     }
 
     /// The time in which one process serves each of these connections once.
     fn turn_time(self) -> Duration {
-        CROWD_TIME_PER_CONNECTION * u32::try_from(self.size).unwrap_or(u32::MAX)
+        CROWD_TIME_PER_CONNECTION * u32::try_from(self.peak).unwrap_or(u32::MAX)
     }
 
     /// The longest silence of one of these connections.
@@ -93,10 +95,11 @@ impl Progress {
         Progress::Secured,
     ];
 
-    /// The silence after which a connection may be closed, if `count` are unauthenticated.
-    pub fn silence_max(self, pressure: Pressure, count: usize, crowd: Crowd) -> Duration {
+    /// The silence after which a connection may be closed.
+    pub fn silence_max(self, pressure: Pressure, crowd: Crowd) -> Duration {
         use Progress::{Answered, Closing, Connected, Handshaking, HelloBegun, Secured};
-        let turnover = TURNOVER_TIME_PER_CONNECTION * u32::try_from(count).unwrap_or(u32::MAX);
+        let turnover =
+            TURNOVER_TIME_PER_CONNECTION * u32::try_from(crowd.present).unwrap_or(u32::MAX);
         match (pressure, self) {
             (Pressure::AboveShare, HelloBegun | Handshaking | Secured) => crowd.login_timeout(),
             (Pressure::AboveShare, Closing | Connected | Answered) => {

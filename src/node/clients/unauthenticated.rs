@@ -217,6 +217,12 @@ impl PendingLogins {
         }
     }
 
+    /// Brings the crowd up to date, and returns it.
+    fn crowd_at(&mut self, now: Instant) -> Crowd {
+        self.crowd.observe(now, self.present.len());
+        self.crowd
+    }
+
     fn awaits_bytes(&self, position: &QueuePosition) -> bool {
         self.present[&position.number].awaits_bytes
     }
@@ -278,10 +284,9 @@ impl UnauthenticatedConnections {
     /// long under this pressure.
     pub fn close_silent(&self, now: Instant, pressure: Pressure, count: usize) {
         let mut table = self.0.lock();
+        let crowd = table.crowd_at(now);
         let is_silent = |position: &&QueuePosition| {
-            let silence_max =
-                position.progress.silence_max(pressure, table.present.len(), table.crowd);
-            position.silent_since + silence_max <= now
+            position.silent_since + position.progress.silence_max(pressure, crowd) <= now
                 && table.awaits_bytes(position)
                 && !table.present[&position.number].has_unread_bytes()
         };
@@ -297,9 +302,8 @@ impl UnauthenticatedConnections {
     /// addresses of those that had to authenticate.
     pub fn close_overdue(&self, now: Instant) -> Vec<IpAddr> {
         let mut table = self.0.lock();
-        let count = table.present.len();
-        table.crowd.observe(now, count);
-        let Some(latest) = now.checked_sub(table.crowd.login_timeout()) else { return Vec::new() };
+        let timeout = table.crowd_at(now).login_timeout();
+        let Some(latest) = now.checked_sub(timeout) else { return Vec::new() };
         let mut overdue = Vec::new();
         for progress in Progress::ALL {
             let end = QueuePosition { progress, silent_since: latest, number: u64::MAX };
