@@ -141,10 +141,6 @@ def indexed_writes(load: Load) -> Round:
 
 
 def info_beside_blocked(load: Load) -> Round:
-    # This process holds the clients of both servers at once.
-    needed, (allowed, _) = 2 * load.count + SPARE_FILES, resource.getrlimit(resource.RLIMIT_NOFILE)
-    if needed > allowed:
-        raise SystemExit(f"this row needs {needed} open files, and may have {allowed}: lower --scale")
     for _ in range(load.count):
         client = load.connect()
         client.send(client.pack(["BLPOP", "jobs", 0]))
@@ -245,6 +241,10 @@ def main() -> None:
     # The servers inherit the limit.
     files_max = min(resource.getrlimit(resource.RLIMIT_NOFILE)[1], 1 << 16)
     resource.setrlimit(resource.RLIMIT_NOFILE, (files_max, files_max))
+    # This process holds the blocked clients of both servers at once.
+    files_needed = 2 * round(ROWS["info"].count * arguments.scale) + SPARE_FILES
+    if "info" in arguments.only and files_needed > files_max:
+        parser.error(f"the row info needs {files_needed} open files, and may have {files_max}: lower --scale")
     print("| | NodeSync | rival |\n|---|---:|---:|")
     for name in arguments.only:
         compare(ROWS[name], arguments)
