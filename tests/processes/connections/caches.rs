@@ -141,7 +141,9 @@ fn a_client_hears_that_an_eventual_write_was_deleted_before_the_log_had_it() {
 #[test]
 fn a_write_that_changes_nothing_hides_no_change_of_another_client_with_noloop() {
     let _shared = shared();
-    let cluster = Cluster::start(1, &[]);
+    // One loop keeps the order of two clients' writes. An LTRIM that came first would end the
+    // tracking of its key without a message, as in Redis.
+    let cluster = Cluster::start(1, &["--io", "poll", "--io-loops", "1"]);
     let other = &mut cluster.nodes[0].resp();
     let words = |line: &'static str| line.split(' ').collect::<Vec<_>>();
     for (change, idle_write) in [
