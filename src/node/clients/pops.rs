@@ -4,7 +4,7 @@
 //! pops for the blocked clients once their keys have elements. This file wraps the table of blocked
 //! clients, [`WaitingPops`], in a lock, and wakes that thread and the clients.
 //!
-//! A client that finds no element registers first. Then the pop thread checks the client's keys,
+//! A client that finds no element registers first. Then the client's keys are checked again,
 //! and from then on the apply thread reports their changes. So no element is missed, by the same
 //! argument as in [`waits`](super::waits).
 //!
@@ -27,7 +27,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::task::Waker;
 
-use crossbeam_channel::{Receiver, bounded};
+use crossbeam_channel::{Receiver, Select, bounded};
 use nodesync_base::clock::{Clock, Now};
 use nodesync_base::types::{Key, NodeId, UnixTime};
 use nodesync_commands::GroupConsumer;
@@ -112,9 +112,16 @@ impl BlockedClients {
 
     /// Sleeps until there may be work, at most until `deadline`. Only the pop thread calls this.
     pub fn sleep(&self, deadline: Option<Now>) {
-        match deadline {
-            Some(at) => _ = self.news.recv_deadline(self.clock.instant(at)),
-            None => _ = self.news.recv(),
+        // `recv` spins and yields before it sleeps, but the next work is far off. A `Select` does
+        // not.
+        let mut select = Select::new();
+        select.recv(&self.news);
+        let selected = match deadline {
+            Some(at) => select.select_deadline(self.clock.instant(at)).ok(),
+            None => Some(select.select()),
+        };
+        if let Some(wake_up) = selected {
+            let _ = wake_up.recv(&self.news);
         }
     }
 
@@ -215,9 +222,17 @@ impl BlockedClients {
         client: &Arc<ConnectedClient>,
         pop: &Arc<BlockingPop>,
         must_ask: bool,
+        store: &Store,
+        clock: UnixTime,
     ) -> BlockedId {
         self.with(|table| {
-            table.join(self.clock.now(), Arc::clone(client), Arc::clone(pop), must_ask)
+            let now = self.clock.now();
+            let id = table.join(now, Arc::clone(client), Arc::clone(pop), must_ask);
+            // Set the flag before the look. The apply thread reads it after it has changed a key,
+            // and both take the lock of that key's slot: one of the two sees the other.
+            self.are_there.store(true, Ordering::Relaxed);
+            table.look_after_join(now, store, clock, pop);
+            id
         })
     }
 

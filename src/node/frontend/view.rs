@@ -225,7 +225,8 @@ impl BlockingPops for ClientView<'_> {
 
     fn block_on_keys(&self, pop: &Arc<BlockingPop>, must_ask: bool) -> BlockedId {
         self.client.block();
-        self.shared.core.pops.block_on_keys(self.client, pop, must_ask)
+        let Shared { core, store, .. } = self.shared;
+        core.pops.block_on_keys(self.client, pop, must_ask, store, self.turn.wall)
     }
 
     fn pop_state(&self, id: BlockedId, is_over: bool) -> PopState {

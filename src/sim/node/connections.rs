@@ -256,7 +256,10 @@ impl BlockingPops for RecordingView<'_> {
     }
 
     fn block_on_keys(&self, pop: &Arc<BlockingPop>, must_ask: bool) -> BlockedId {
-        self.process.pops.borrow_mut().join(self.now, self.connection, Arc::clone(pop), must_ask)
+        let mut pops = self.process.pops.borrow_mut();
+        let id = pops.join(self.now, self.connection, Arc::clone(pop), must_ask);
+        pops.look_after_join(self.now, self.store(), self.clock(), pop);
+        id
     }
 
     fn pop_state(&self, id: BlockedId, is_over: bool) -> PopState {

@@ -159,7 +159,9 @@ impl<L> WaitingPops<L> {
         if self.empty_polls.due_at().is_some_and(|at| at <= now) && !self.has_batch() {
             self.propose_touches(context, &mut work);
         }
-        self.look_at_joined_streams(context);
+        for (key, awaited) in mem::take(&mut self.joined_streams) {
+            self.look_at_joined_stream(key, &awaited, context);
+        }
         if self.reservations.due_at().is_some_and(|at| at <= now) {
             self.ready_keys.append(&mut self.reservations.take_deferred());
         }
@@ -210,21 +212,35 @@ impl<L> WaitingPops<L> {
         }
     }
 
-    /// Marks the streams as ready that may have entries for the clients that have just blocked.
-    fn look_at_joined_streams(&mut self, context: PopContext<'_>) {
-        for (key, awaited) in mem::take(&mut self.joined_streams) {
-            if !self.queues.by_key().contains_key(&key) {
-                continue;
+    /// Looks at the streams of a client that has just joined, so that an idle consumer need not wake
+    /// the thread that calls [`WaitingPops::next_work`]. Changes of keys must be reported already.
+    pub fn look_after_join(&mut self, now: Now, store: &Store, clock: UnixTime, pop: &BlockingPop) {
+        // A claim may meet any number of deleted entries: too many for an event loop.
+        if pop.claims() {
+            return;
+        }
+        let context = PopContext { now, store, clock, waker: Waker::noop() };
+        for (key, awaited) in pop.wants() {
+            if let Some((key, awaited)) = self.joined_streams.take(&(key.clone(), awaited.clone()))
+            {
+                self.look_at_joined_stream(key, &awaited, context);
             }
-            let count = || available(&key, &awaited, &|command| context.read(command));
-            let is_own = !context.is_remote(&key);
-            match is_own.then(|| cold::without_reads(count)).flatten().flatten() {
-                Some(Availability::Elements(0)) => {}
-                Some(Availability::ClaimableAfter(delay)) => {
-                    self.queues.expect_idle(&key, context.now + delay);
-                }
-                _ => _ = self.ready_keys.insert(key),
+        }
+    }
+
+    /// Marks a stream as ready if it may have entries for a client that has just blocked.
+    fn look_at_joined_stream(&mut self, key: Key, awaited: &Awaited, context: PopContext<'_>) {
+        if !self.queues.by_key().contains_key(&key) {
+            return;
+        }
+        let count = || available(&key, awaited, &|command| context.read(command));
+        let is_own = !context.is_remote(&key);
+        match is_own.then(|| cold::without_reads(count)).flatten().flatten() {
+            Some(Availability::Elements(0)) => {}
+            Some(Availability::ClaimableAfter(delay)) => {
+                self.queues.expect_idle(&key, context.now + delay);
             }
+            _ => _ = self.ready_keys.insert(key),
         }
     }
 
