@@ -1,6 +1,6 @@
 //! Comparison of threads, loops and async: the same node behind `--io threads`, `--io poll`, and
-//! two async front ends on tokio ([`twin`]). Threads and plain tokio send each client's request by
-//! itself; loops and batching tokio join the requests of many clients.
+//! two async front ends on tokio ([`twin`]). Plain tokio sends each client's request by itself.
+//! Loops and batching tokio join the requests of many clients, and threads join their writes.
 //!
 //! `cargo bench -p nodesync-benches --bench threads_vs_async` starts four clusters of three real
 //! processes each, which differ only in their front ends. `nodesync bench` loads the leaders in

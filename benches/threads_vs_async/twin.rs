@@ -2,8 +2,8 @@
 //! two. One task serves each socket. The connection, the store and the core are the node's own
 //! ([`ExternalClient`]), so only the way to wait for bytes and answers differs.
 //!
-//! In the plain twin each task asks the core by itself, as each thread of `--io threads` does. In
-//! the batching twin one more task joins their requests, as a loop does ([`ExternalBatcher`]).
+//! In the plain twin each task asks the core by itself. In the batching twin one more task joins
+//! their requests ([`ExternalBatcher`]), as a loop does, and as `--io threads` does for writes.
 //!
 //! It is meant to be as good as the runtime allows: as many workers as the node has loops, no Nagle
 //! delay, one buffer for each direction that is read into and written from in place, no channel and

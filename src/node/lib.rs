@@ -41,6 +41,7 @@
 //! | `unixsocket` | a connection | the same for `--unixsocket` | `frontend/listener.rs` |
 //! | `poll-i` | clients, answers | serves many (`--io poll`), subscribers | `frontend/loops.rs` |
 //! | `client-i` | its client, its answer | serves one (`--io threads`) | `frontend/threads.rs` |
+//! | `reply` | answers | replies to their writes (`--io threads`) | `frontend/threads/replies.rs` |
 //! | `client-i` | a browser, a scraper | speaks HTTP, or relays a session | `web/mod.rs` |
 //! | `client-i` | another server | runs one MIGRATE | `server_commands/migrate.rs` |
 //! | `client-i` | the reader of a backup | encodes it | `server_commands/backup_writer.rs` |
@@ -91,7 +92,7 @@
 //!   election, drain ───┤                    │
 //!   sweep, pop, script ┤                    │
 //!   groups, follow ────┤                    │
-//!   detector ──────────┘                    └──▶ apply ──▶ poll-i, client-i woken
+//!   detector ──────────┘                    └──▶ apply ──▶ poll-i, reply or client-i woken
 //! ```
 //!
 //! The waits have no cycle. Clients wait for `apply`, `snapshot` waits for `wal` (by
@@ -100,8 +101,9 @@
 //!
 //! # Lock order
 //!
-//! CONFIG SET takes its lock (`state/settings.rs`) before all other locks. A loop likewise takes
-//! the `coalescer` first. A thread that holds one of the following takes only locks further down:
+//! CONFIG SET takes its lock (`state/settings.rs`) before all other locks. So does a thread that
+//! takes a client's pending reply (`state/reply_thread.rs`). The `coalescer` comes next. A thread
+//! that holds one of the following takes only locks further down:
 //!
 //! 1. a link's output (`links/link.rs`): only the link's thread waits for it, all others try it;
 //!    or the announced master (`server_commands/sentinel.rs`);
@@ -418,6 +420,7 @@ impl Node {
         shared.scripts.close();
         let searchers = shared.search.close();
         shared.loops.wake();
+        shared.replies.mailbox.close();
         shared.groups.poke();
         shared.pool.join();
         wake_listeners(&shared, further_addresses);

@@ -112,6 +112,21 @@ pub enum ClientAnswer<'a> {
 }
 
 impl ClientAnswer<'_> {
+    /// This part as an answer of its own, which can wait in a mailbox.
+    pub fn into_owned(self) -> Answer {
+        match self {
+            ClientAnswer::Outcomes(outcomes, entry) => Answer::Outcomes(outcomes, entry),
+            ClientAnswer::Stamped { existed, by } => {
+                Answer::Stamped { existed: existed.to_vec(), by }
+            }
+            ClientAnswer::MayRead => Answer::MayRead,
+            ClientAnswer::Job(end) => Answer::Job(end),
+            ClientAnswer::Reply(reply) => Answer::Reply(reply),
+            ClientAnswer::Shares(parts) => Answer::Shares(parts),
+            ClientAnswer::Unserved(unserved) => Answer::Unserved(unserved),
+        }
+    }
+
     /// The reason of a failed request. Call it only after the expected kind of result has not
     /// matched.
     pub(super) fn unserved(&self) -> Unserved {

@@ -10,6 +10,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use mio::Waker;
+use nodesync_base::types::Predecessor;
 use nodesync_client::tls::Tls;
 use nodesync_service::{Answer, Connection, Inbox, RequestHandle, RequestTag, Ticket};
 
@@ -55,9 +56,28 @@ pub struct MovedClient {
     pub connection: Connection,
     /// The connection's memory, counted here until the loop has accounted for it.
     pub held: SharedReservation,
-    /// The request that the client's old thread still waits for. The answer follows in
-    /// [`LoopMail::relayed`].
-    pub request: Option<RequestHandle>,
+    /// The request that is still in flight. Its answer follows in [`LoopMail::relayed`].
+    pub request: Option<RequestInFlight>,
+}
+
+/// The request that a moved client waits for.
+#[derive(Clone, Copy)]
+pub enum RequestInFlight {
+    /// A write, which the client's next write names as its predecessor.
+    Write(Predecessor),
+    Other,
+}
+
+impl From<RequestHandle> for RequestInFlight {
+    /// For a request that the client shares with no other.
+    fn from(handle: RequestHandle) -> RequestInFlight {
+        match handle {
+            RequestHandle::Write(id) => {
+                RequestInFlight::Write(Predecessor { seq: id.seq, part: 0 })
+            }
+            _ => RequestInFlight::Other,
+        }
+    }
 }
 
 /// Mail that the loop has not taken yet.
@@ -74,7 +94,7 @@ pub struct LoopMail {
     pub told: Vec<(usize, u64)>,
     /// Clients that move here from their own threads.
     pub moved: Vec<MovedClient>,
-    /// The answers that the old threads of moved clients have received, each with the client's id.
+    /// The answers to the requests that moved clients had in flight, each with the client's id.
     pub relayed: Vec<(u64, RequestTag, Answer)>,
     /// True if idle clients must free their buffers.
     pub must_trim: bool,
@@ -138,11 +158,11 @@ impl Loops {
     }
 
     /// Gives a client that had a thread to the next loop in turn, and returns that loop's mailbox.
-    pub fn adopt(&self, moved: MovedClient) -> &LoopMailbox {
+    pub fn adopt(&self, moved: MovedClient) -> Arc<LoopMailbox> {
         let mailbox = self.next();
         // If the loop has ended, dropping the client closes its connection.
         let _ = mailbox.try_post(moved, |mail, moved| mail.moved.push(moved));
-        mailbox
+        Arc::clone(mailbox)
     }
 
     fn next(&self) -> &Arc<LoopMailbox> {

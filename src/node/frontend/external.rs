@@ -35,8 +35,7 @@ use crate::state::shared::Shared;
 #[derive(Clone)]
 pub struct ExternalFrontEnd {
     shared: Arc<Shared>,
-    /// Without a batcher each client submits its requests to the Raft core by itself, as with `--io
-    /// threads`.
+    /// Without a batcher each client submits its requests to the Raft core by itself.
     batcher: Option<Arc<BatcherMailbox>>,
 }
 

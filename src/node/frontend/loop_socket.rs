@@ -58,6 +58,8 @@ pub struct LoopSocket {
     /// True if the other end has closed its direction or the whole connection. After the last byte
     /// is read, the connection ends.
     pub has_hung_up: bool,
+    /// True if the connection has moved here. Its old thread may still have a descriptor for it.
+    pub is_adopted: bool,
     pub stage: SocketStage,
     /// Set while the connection is unauthenticated (`clients/unauthenticated.rs`).
     pub login_guard: Option<UnauthenticatedGuard>,
@@ -174,6 +176,7 @@ impl LoopSocket {
             counted,
             is_readable,
             has_hung_up,
+            is_adopted: false,
             stage,
             login_guard: None,
         }

@@ -31,6 +31,7 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use mio::event::Event;
+use mio::net::TcpStream;
 use mio::{Events, Poll, Registry, Token, Waker};
 use nodesync_base::clock::Now;
 use nodesync_base::values::cold;
@@ -106,6 +107,7 @@ impl PollLoop {
             served: Vec::new(),
             filled: Vec::new(),
             answered: Vec::new(),
+            removed_adopted: Vec::new(),
             unasked_bytes: 0,
             gathering: Gathering::default(),
             watched: DeadlineChecks::new(),
@@ -126,6 +128,7 @@ impl PollLoop {
             events.iter().for_each(|event| serving.note(event));
             serving.check_watched();
             serving.serve(poll.registry());
+            serving.close_adopted(poll.registry());
             // Wake the threads for the Lua scripts and background reads of this turn, once for all.
             shared.scripts.call();
             shared.readers.call();
@@ -166,6 +169,8 @@ struct ServingLoop<'a> {
     filled: Vec<usize>,
     /// Clients whose replies are written in the next phase, and what each does afterwards.
     answered: Vec<(usize, AfterWrite)>,
+    /// The sockets of adopted connections that were removed in this turn.
+    removed_adopted: Vec<TcpStream>,
     /// An upper bound of the long input that connections have taken since the core was last asked.
     unasked_bytes: usize,
     gathering: Gathering,

@@ -13,7 +13,7 @@
 //! | `loops` | `--io poll`: a few event loops, each of which serves many clients |
 //! | `loop_socket` | one socket of a loop, and what it waits for |
 //! | `watched` | the connections of a loop that have a deadline |
-//! | `threads` | `--io threads`: a blocking pool thread for each live client |
+//! | `threads` | `--io threads`: a blocking pool thread for each client, and the thread `reply` |
 //! | `external` | clients of a front end outside this crate |
 //! | `view` | a client's view of its node |
 
@@ -24,7 +24,7 @@ pub mod loops;
 mod socket_rules;
 #[cfg(test)]
 mod tests;
-mod threads;
+pub mod threads;
 pub mod unix_socket;
 mod view;
 mod watched;

@@ -2,6 +2,9 @@
 //! commands, waits for the answer of the *core* (the node's Raft state machine), and writes the
 //! replies. If the first bytes show a peer or a browser, the thread serves that instead.
 //!
+//! The thread does not wait for the commit of a write. The writes of all clients share their log
+//! entries, and one further thread writes their replies (`threads/replies.rs`).
+//!
 //! A blocking thread can wait for only one thing. So a client moves to an event loop when it needs
 //! more:
 //!
@@ -11,8 +14,12 @@
 //! - It blocks on keys, perhaps for ever. A sleeping thread would not see that it has left.
 //! - It *overlaps* its requests: it sends more while one is in flight. A thread cannot wait for an
 //!   answer and for bytes at once.
+//! - The reply to its write is long, or the socket does not take it at once.
 
-use std::io::{self, ErrorKind, Read, Write};
+mod client;
+pub mod replies;
+
+use std::io::{self, ErrorKind, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::os::fd::AsFd;
 use std::sync::Arc;
@@ -23,25 +30,25 @@ use std::time::Duration;
 use nodesync_base::clock::Now;
 use nodesync_client::tls::{Tls, Wire};
 use nodesync_service::{
-    CancellableInbox, Connection, Inbox, LoopClient, Next, NodeState, ReplyTo, Request,
-    RequestHandle, SharedInbox,
+    CancellableInbox, Inbox, Next, ReplyTo, Request, RequestHandle, SharedInbox,
 };
 use rustix::event::{PollFd, PollFlags, Timespec};
 
+use self::replies::Registration;
 use super::socket_rules::{
     Caller, FIRST_BYTE_TIMEOUT, STUCK_AFTER, caller, leave, shake_hands, speaks_first,
 };
 use super::view::{ClientView, TurnTime};
 use crate::clients::eviction::ClientReservation;
 use crate::clients::lingering::close_gently;
-use crate::clients::mailbox::{MovedClient, NewSocket};
-use crate::clients::registry::ConnectedClient;
+use crate::clients::mailbox::NewSocket;
 use crate::clients::silence::Progress;
-use crate::clients::unauthenticated::{ConnectionHandle, TOO_MANY_CLIENTS, UnauthenticatedGuard};
+use crate::clients::unauthenticated::{ConnectionHandle, TOO_MANY_CLIENTS};
 use crate::peers::receiver;
 use crate::state::admission::{
     admit, certified_names, guard_without_slot, is_crowded, may_stay_silent,
 };
+use crate::state::reply_thread::ThreadClient;
 use crate::state::shared::Shared;
 use crate::threading::waiter::Waiter;
 use crate::web;
@@ -53,6 +60,10 @@ const LOOK_INTERVAL: Duration = Duration::from_millis(50);
 /// The thread also checks the socket after a wait of at least this time. After a shorter wait, the
 /// check is not worth the system call.
 const LONG_WAIT: Duration = Duration::from_millis(1);
+
+/// The longest sleep on a socket while the thread `reply` has the client. If that thread moves the
+/// client to an event loop, the client's own thread ends after this time at the latest.
+pub(super) const HANDED_OVER_SLEEP_MAX: Duration = Duration::from_secs(1);
 
 /// Serves a client or a peer until either side ends the connection.
 pub fn serve(shared: &Shared, new_socket: NewSocket) {
@@ -94,32 +105,22 @@ pub fn serve(shared: &Shared, new_socket: NewSocket) {
     login_guard.iter().for_each(|guard| guard.set_handle(handle(wire.tls.is_none())));
     client.set_thread(Arc::downgrade(&socket));
     let charge = ClientReservation::new(&shared.clients, &client);
-    let (client, waiter) = (&client, Arc::<Waiter>::default());
-    let inbox = Arc::new(SharedInbox(Arc::clone(&waiter) as Arc<dyn Inbox>));
-    let in_flight = None;
-    let mut thread =
-        ClientThread { shared, client, connection, charge, waiter, inbox, in_flight, login_guard };
-    let ready = stream.set_read_timeout(None);
-    let ready = ready.and_then(|()| stream.set_write_timeout(Some(STUCK_AFTER)));
-    let ended = match ready.and_then(|()| thread.run(&mut wire)) {
-        Ok(ThreadExit::Closed) => Ok(()),
-        Ok(ThreadExit::NeedsLoop) => return thread.move_to_a_loop(&socket, tls),
-        // Only a write can block here, because a read has no time limit.
-        Err(error) if error.kind() == ErrorKind::WouldBlock => {
-            return thread.move_to_a_loop(&socket, tls);
-        }
-        Err(error) => Err(error),
-    };
-    leave(shared, client, &mut thread.connection);
-    let ClientThread { connection, charge, login_guard, .. } = thread;
+    let socket = Arc::clone(&socket);
+    let served = ThreadClient { socket, tls, client, connection, charge, login_guard, busy: None };
+    ClientThread::new(shared, stream).run(Box::new(served));
+}
+
+/// Ends a client that has left, has asked for the end, or whose socket has failed.
+fn close(shared: &Shared, mut served: Box<ThreadClient>, ended: io::Result<()>) {
+    leave(shared, &served.client, &mut served.connection);
+    let ThreadClient { socket, mut tls, client, connection, charge, login_guard, busy } = *served;
     // The client may take a while to see the end. Free its memory before that.
-    drop((connection, charge));
+    drop((connection, charge, busy));
     login_guard.iter().for_each(|guard| guard.advance(Progress::Closing));
-    wire.end();
+    Wire::new(&*socket, &mut tls).end();
     if let Err(error) = ended.and_then(|()| close_gently(&socket)) {
-        log::debug!(target: "NodeSync", "Client {address}: {error}");
+        log::debug!(target: "NodeSync", "Client {}: {error}", client.address);
     }
-    drop(login_guard);
 }
 
 /// Waits for the first bytes, and detects by them the kind of the connection. `None` if the
@@ -153,261 +154,279 @@ fn is_readable(socket: &TcpStream) -> bool {
     rustix::event::poll(&mut readable, Some(&Timespec::default())) == Ok(1)
 }
 
-/// Why a thread no longer serves a client.
+/// Why a thread stops to serve its client.
 enum ThreadExit {
     /// The connection is closed.
     Closed,
     /// The client subscribes to channels, blocks on keys or overlaps its requests.
     NeedsLoop,
+    /// The client needs an event loop while this request is in flight, with this deadline.
+    Overlaps(RequestHandle, Now),
+    /// The client waits only for this write, whose reply the thread `reply` can write.
+    AwaitsWrite(Request),
 }
 
-/// A client with the thread that serves it.
+/// The state of the thread that serves a client.
 struct ClientThread<'a> {
     shared: &'a Shared,
-    client: &'a Arc<ConnectedClient>,
-    connection: Connection,
-    charge: ClientReservation,
+    socket: &'a TcpStream,
     waiter: Arc<Waiter>,
     /// The waiter, wrapped so that the connection sees refused commands in its answers, as it does
     /// in an event loop.
     inbox: Arc<dyn Inbox>,
-    /// The request that is in flight when the client moves to an event loop, and its deadline.
-    in_flight: Option<(RequestHandle, Now)>,
-    /// Set until the client has a client slot.
-    login_guard: Option<UnauthenticatedGuard>,
+    /// Set from the client's first write on.
+    registration: Option<Registration<'a>>,
+    /// The socket's present time-out for reads.
+    read_timeout: Option<Duration>,
+    /// False if the latest read has taken all bytes that had arrived, also those within TLS.
+    may_have_more: bool,
 }
 
-impl ClientThread<'_> {
-    fn run(&mut self, wire: &mut Wire<'_, TcpStream>) -> io::Result<ThreadExit> {
+impl<'a> ClientThread<'a> {
+    fn new(shared: &'a Shared, socket: &'a TcpStream) -> ClientThread<'a> {
+        let waiter = Arc::<Waiter>::default();
+        let inbox = Arc::new(SharedInbox(Arc::clone(&waiter) as Arc<dyn Inbox>));
+        let (registration, read_timeout, may_have_more) = (None, None, false);
+        ClientThread { shared, socket, waiter, inbox, registration, read_timeout, may_have_more }
+    }
+
+    /// Serves the client until it ends or moves to an event loop.
+    fn run(mut self, mut served: Box<ThreadClient>) {
+        let (shared, socket) = (self.shared, self.socket);
+        let ready = socket.set_read_timeout(None);
+        if let Err(error) = ready.and_then(|()| socket.set_write_timeout(Some(STUCK_AFTER))) {
+            return close(shared, served, Err(error));
+        }
         loop {
-            let Some(len_max) = self.await_turn() else { return Ok(ThreadExit::Closed) };
-            let space = self.connection.space();
-            let len_max = len_max.min(space.len());
-            let len = match wire.read(&mut space[..len_max]) {
-                Ok(0) if self.connection.end_input() => 0,
-                Ok(0) => return Ok(ThreadExit::Closed),
-                Ok(len) => len,
+            match self.serve_requests(&mut served) {
+                Ok(ThreadExit::AwaitsWrite(write)) => {
+                    let registration =
+                        self.registration.get_or_insert_with(|| Registration::new(shared));
+                    registration.submit(served, write);
+                    let Some(answered) = registration.take_back(socket) else { return };
+                    served = answered;
+                }
+                Ok(ThreadExit::Closed) => return close(shared, served, Ok(())),
+                Ok(ThreadExit::NeedsLoop) => return drop(served.move_to_a_loop(shared, None)),
+                Ok(ThreadExit::Overlaps(handle, deadline)) => {
+                    let relay = served.move_to_a_loop(shared, Some(handle.into()));
+                    let answer = shared.core.await_answer(handle, &self.waiter, deadline);
+                    if let Some(relay) = relay {
+                        relay.deliver(answer);
+                    }
+                    return;
+                }
+                // A write has timed out: the client takes none of its replies.
+                Err(error) if error.kind() == ErrorKind::WouldBlock => {
+                    return drop(served.move_to_a_loop(shared, None));
+                }
+                Err(error) => return close(shared, served, Err(error)),
+            }
+        }
+    }
+
+    fn serve_requests(&mut self, served: &mut ThreadClient) -> io::Result<ThreadExit> {
+        loop {
+            let Some(len_max) = await_turn(served) else { return Ok(ThreadExit::Closed) };
+            match self.read(served, len_max) {
+                Ok(0) if !served.connection.end_input() => return Ok(ThreadExit::Closed),
+                Ok(_) => {}
                 Err(error) if error.kind() == ErrorKind::Interrupted => continue,
+                // The client has been idle since a write. It must not wake this thread again.
+                Err(error) if error.kind() == ErrorKind::WouldBlock => {
+                    self.set_read_timeout(None)?;
+                    continue;
+                }
                 Err(error) => return Err(error),
-            };
-            self.filled(len);
-            self.client.rests.store(false, Ordering::Relaxed);
-            // A stop waits for busy clients until their replies are written.
-            let busy = self.shared.clients.busy();
-            let ended = self.execute(wire)?;
-            // With a request in flight, leave the write to the event loop: a failure here would
-            // abandon the request.
-            if self.in_flight.is_none() {
-                self.flush(wire)?;
             }
-            drop(busy);
-            if let Some(ended) = ended {
-                return Ok(ended);
+            served.client.rests.store(false, Ordering::Relaxed);
+            served.busy = Some(self.shared.clients.busy());
+            let exit = self.execute(served)?;
+            // With a request in flight, leave the output to the next owner of the client: a failed
+            // write would abandon the request here.
+            if !matches!(exit, Some(ThreadExit::Overlaps(..) | ThreadExit::AwaitsWrite(_))) {
+                served.flush(self.shared)?;
             }
-            self.client.rests.store(true, Ordering::Relaxed);
-            if self.charge.rest(&mut self.connection) {
-                self.shared.clients.evict_excess();
-            }
-            // Push messages may also wait because another client redirects its invalidations to
-            // this client.
-            if self.connection.listens() || self.client.pushes.are_waiting() {
-                return Ok(ThreadExit::NeedsLoop);
-            }
-        }
-    }
-
-    /// Waits until client memory allows a read. Returns the most bytes to read, or `None` if the
-    /// client is evicted.
-    fn await_turn(&mut self) -> Option<usize> {
-        loop {
-            match self.charge.read_len_max(&mut self.connection) {
-                None if !self.client.is_evicted() => thread::park(),
-                len_max => return len_max,
-            }
-        }
-    }
-
-    /// Moves the client to an event loop, with the bytes that it has sent and that are not parsed
-    /// yet.
-    fn move_to_a_loop(self, socket: &TcpStream, tls: Option<Tls>) {
-        let ClientThread {
-            shared,
-            client,
-            mut connection,
-            charge,
-            login_guard,
-            waiter,
-            in_flight,
-            ..
-        } = self;
-        login_guard.iter().for_each(|guard| guard.set_awaits_bytes(false));
-        // The loop makes its own memory reservation.
-        let held = shared.clients.memory.hold(connection.own_bytes());
-        drop(charge);
-        let stream = socket.try_clone().and_then(|stream| {
-            stream.set_nonblocking(true)?;
-            Ok(stream)
-        });
-        let (tag, request) =
-            (connection.requester(LoopClient::default()).tag, in_flight.map(|(handle, _)| handle));
-        let mailbox = match stream {
-            Ok(stream) => {
-                let (address, counted) = (client.address, shared.clients.connect());
-                let new_socket = NewSocket { stream, tls, address, counted, login_guard };
-                let moved = MovedClient { new_socket, id: client.id, connection, held, request };
-                Some(shared.loops.adopt(moved))
-            }
-            Err(error) => {
-                shared.log_limiter.warn(&format!("Cannot serve {}: {error}", client.address.ip()));
-                leave(shared, client, &mut connection);
-                None
-            }
-        };
-        if let Some((handle, deadline)) = in_flight {
-            let answer = shared.core.await_answer(handle, &waiter, deadline);
-            if let Some(mailbox) = mailbox {
-                mailbox.post(|mail| mail.relayed.push((client.id, tag, answer)));
+            match exit {
+                Some(exit) => return Ok(exit),
+                None if served.rest(self.shared) => {}
+                None => return Ok(ThreadExit::NeedsLoop),
             }
         }
     }
 
     /// Executes all commands that have arrived. Returns `None` if the thread should read on.
-    fn execute(&mut self, wire: &mut Wire<'_, TcpStream>) -> io::Result<Option<ThreadExit>> {
-        let turn = TurnTime::begin(self.shared);
-        let mut view = ClientView { shared: self.shared, client: self.client, turn };
+    fn execute(&mut self, served: &mut ThreadClient) -> io::Result<Option<ThreadExit>> {
+        let shared = self.shared;
+        let mut turn = TurnTime::begin(shared);
         loop {
-            let next = self.connection.next(&view);
-            self.login_guard.take_if(|guard| guard.follow_client(self.connection.profile()));
-            if self.connection.profile().cancels_on_close {
-                self.client.watch_socket(wire.socket)?;
+            let ThreadClient { client, connection, charge, login_guard, .. } = served;
+            let view = ClientView { shared, client, turn };
+            let next = connection.next(&view);
+            login_guard.take_if(|guard| guard.follow_client(connection.profile()));
+            if connection.profile().cancels_on_close {
+                client.watch_socket(self.socket)?;
             }
             match next {
                 Next::Read => {
-                    self.connection.rest(&view);
+                    connection.rest(&view);
                     return Ok(None);
                 }
                 Next::Close => return Ok(Some(ThreadExit::Closed)),
                 Next::WaitWhileOpen(_) => return Ok(Some(ThreadExit::NeedsLoop)),
                 // Other clients have threads of their own, so there is no need to yield. But a stop
                 // must not wait for a client that never ends.
-                Next::Yield if self.shared.stop.is_set() => return Ok(Some(ThreadExit::Closed)),
+                Next::Yield if shared.stop.is_set() => return Ok(Some(ThreadExit::Closed)),
                 Next::Yield => {}
-                Next::Flush => self.flush(wire)?,
-                Next::ReadFor(_) if !self.charge.may_read_ahead(&mut self.connection) => {}
+                Next::Flush => served.flush(shared)?,
+                Next::ReadFor(_) if !charge.may_read_ahead(connection) => {}
                 Next::ReadFor(time) => {
-                    self.read_for(wire, time)?;
-                    view.turn = TurnTime::begin(self.shared);
+                    self.read_for(served, time)?;
+                    turn = TurnTime::begin(shared);
                 }
                 // `wait_for` is true if the node stops. A stop does not wait for a client with a
                 // wrong password.
-                Next::Delay(delay) if self.shared.stop.wait_for(delay) => {
+                Next::Delay(delay) if shared.stop.wait_for(delay) => {
                     return Ok(Some(ThreadExit::Closed));
                 }
                 Next::Delay(_) => {}
                 // A stop does not wait for a pipeline with more requests either, because their
                 // answers are no longer certain.
-                Next::Ask(_) if self.shared.stop.is_set() => return Ok(Some(ThreadExit::Closed)),
-                Next::Ask(request) => {
-                    if !self.ask(&view, wire.socket, request) {
-                        return Ok(Some(ThreadExit::NeedsLoop));
-                    }
-                    view.turn = TurnTime::begin(self.shared);
+                Next::Ask(_) if shared.stop.is_set() => return Ok(Some(ThreadExit::Closed)),
+                Next::Ask(request) if self.may_hand_over(served) => {
+                    self.set_read_timeout(Some(HANDED_OVER_SLEEP_MAX))?;
+                    return Ok(Some(ThreadExit::AwaitsWrite(request)));
                 }
-                Next::Wait(_) if self.client.is_evicted() => return Ok(Some(ThreadExit::Closed)),
+                Next::Ask(request) => {
+                    if let Some(exit) = self.ask(served, turn, request) {
+                        return Ok(Some(exit));
+                    }
+                    turn = TurnTime::begin(shared);
+                }
+                Next::Wait(_) if served.client.is_evicted() => return Ok(Some(ThreadExit::Closed)),
                 Next::Wait(until) => {
-                    if !self.sleep(&view, wire.socket, until) {
+                    if !self.sleep(served, until) {
                         return Ok(Some(ThreadExit::NeedsLoop));
                     }
-                    view.turn = TurnTime::begin(self.shared);
+                    turn = TurnTime::begin(shared);
                 }
             }
         }
     }
 
+    /// Reads at most `len_max` bytes into the connection, and returns their number.
+    fn read(&mut self, served: &mut ThreadClient, len_max: usize) -> io::Result<usize> {
+        let space = served.connection.space();
+        let len_max = len_max.min(space.len());
+        let mut wire = Wire::new(self.socket, &mut served.tls);
+        let (len, may_have_more) = wire.read_arrived(&mut space[..len_max])?;
+        self.may_have_more = may_have_more;
+        served.connection.filled(len);
+        served.client.add_received(len);
+        self.shared.clients.traffic.of_threads.add_input(len);
+        Ok(len)
+    }
+
     /// Reads once, if bytes come within this time.
-    fn read_for(&mut self, wire: &mut Wire<'_, TcpStream>, time: Duration) -> io::Result<()> {
-        wire.socket.set_read_timeout(Some(time))?;
-        match wire.read(self.connection.space()) {
-            Ok(0) => _ = self.connection.end_input(),
-            Ok(len) => self.filled(len),
+    fn read_for(&mut self, served: &mut ThreadClient, time: Duration) -> io::Result<()> {
+        self.set_read_timeout(Some(time))?;
+        match self.read(served, usize::MAX) {
+            Ok(0) => _ = served.connection.end_input(),
+            Ok(_) => {}
             Err(error) if error.kind() == ErrorKind::WouldBlock => {}
             Err(error) if error.kind() == ErrorKind::Interrupted => {}
             Err(error) => return Err(error),
         }
-        wire.socket.set_read_timeout(None)
+        self.set_read_timeout(None)
     }
 
-    fn filled(&mut self, len: usize) {
-        self.connection.filled(len);
-        self.client.add_received(len);
-        self.shared.clients.traffic.of_threads.add_input(len);
+    /// Sets the socket's time-out for reads. A client that writes on pays no system call for it.
+    fn set_read_timeout(&mut self, timeout: Option<Duration>) -> io::Result<()> {
+        if self.read_timeout != timeout {
+            self.socket.set_read_timeout(timeout)?;
+            self.read_timeout = timeout;
+        }
+        Ok(())
     }
 
-    /// True if the client may move to an event loop for further requests. A client with a read turn
-    /// (the right to send a long request while memory is tight) stays: the move would end it early.
-    fn may_overlap(&self) -> bool {
-        self.connection.wants_input() && !self.charge.takes_turn()
+    /// True if the thread `reply` can finish the client's latest request. A write that its client
+    /// can cancel needs a log entry of its own.
+    fn may_hand_over(&self, served: &ThreadClient) -> bool {
+        let ThreadClient { connection, login_guard, .. } = served;
+        connection.only_awaits_write()
+            && !self.may_have_more
+            && may_overlap(served)
+            && login_guard.is_none()
+            && !connection.profile().cancels_on_close
     }
 
-    /// Submits a request, and waits for its answer. Returns false if the client overlaps its
+    /// Submits a request, and waits for its answer. Returns an exit if the client overlaps its
     /// requests, and so needs an event loop.
-    fn ask(&mut self, view: &ClientView<'_>, socket: &TcpStream, request: Request) -> bool {
-        let (shared, start) = (self.shared, view.now());
+    fn ask(
+        &mut self,
+        served: &mut ThreadClient,
+        turn: TurnTime,
+        request: Request,
+    ) -> Option<ThreadExit> {
+        let (shared, start) = (self.shared, self.shared.clock.now());
         let deadline = start + shared.config.request_timeout;
         let mut inbox = Arc::clone(&self.inbox);
-        if self.connection.profile().cancels_on_close {
-            inbox = Arc::new(CancellableInbox { inbox, token: Arc::clone(self.client) as _ });
+        if served.connection.profile().cancels_on_close {
+            inbox = Arc::new(CancellableInbox { inbox, token: Arc::clone(&served.client) as _ });
         }
         let reply_to = ReplyTo { inbox, ..self.waiter.open(deadline) };
         let handle = shared.core.ask_one(request, reply_to);
-        let may_overlap = self.may_overlap();
-        let (mut now, mut overlaps) = (start, may_overlap && self.connection.has_later_requests());
+        let may_overlap = may_overlap(served);
+        let mut overlaps = may_overlap && served.connection.has_later_requests();
+        let mut now = start;
         let mut answer = loop {
             if overlaps {
-                self.in_flight = Some((handle, deadline));
-                return false;
+                return Some(ThreadExit::Overlaps(handle, deadline));
             }
             if !may_overlap || now + LOOK_INTERVAL >= deadline {
                 break shared.core.await_answer(handle, &self.waiter, deadline);
             }
             let answer = self.waiter.wait_until(shared.clock.instant(now + LOOK_INTERVAL));
-            now = view.now();
-            overlaps = now >= start + LONG_WAIT && is_readable(socket);
+            now = shared.clock.now();
+            overlaps = now >= start + LONG_WAIT && is_readable(self.socket);
             if let Some(answer) = answer {
                 break answer;
             }
         };
-        self.connection.complete(view, answer.for_one_client());
-        !overlaps
+        let view = ClientView { shared, client: &served.client, turn };
+        served.connection.complete(&view, answer.for_one_client());
+        overlaps.then_some(ThreadExit::NeedsLoop)
     }
 
     /// Sleeps until the node wakes the client. Returns false if the client sends more requests
     /// meanwhile, and so needs an event loop.
-    fn sleep(&mut self, view: &ClientView<'_>, socket: &TcpStream, until: Now) -> bool {
-        self.shared.scripts.call();
-        let (start, may_overlap) = (view.now(), self.may_overlap());
-        if may_overlap && self.connection.has_later_requests() {
+    fn sleep(&self, served: &ThreadClient, until: Now) -> bool {
+        let Shared { scripts, clock, .. } = self.shared;
+        scripts.call();
+        let (start, may_overlap) = (clock.now(), may_overlap(served));
+        if may_overlap && served.connection.has_later_requests() {
             return false;
         }
-        self.client.publish(self.shared.clock.instant(start), self.connection.profile());
+        served.client.publish(clock.instant(start), served.connection.profile());
         let until = if may_overlap { until.min(start + LOOK_INTERVAL) } else { until };
         thread::park_timeout(until.since(start));
-        !(may_overlap && view.now() >= start + LONG_WAIT && is_readable(socket))
+        !(may_overlap && clock.now() >= start + LONG_WAIT && is_readable(self.socket))
     }
+}
 
-    fn flush(&mut self, wire: &mut Wire<'_, TcpStream>) -> io::Result<()> {
-        // Count the output as client memory first, because the write may wait for the client.
-        if !self.connection.output().is_empty() && self.charge.update(&mut self.connection, true) {
-            self.shared.clients.evict_excess();
+/// Waits until client memory allows a read. Returns the most bytes to read, or `None` if the client
+/// is evicted.
+fn await_turn(served: &mut ThreadClient) -> Option<usize> {
+    loop {
+        match served.charge.read_len_max(&mut served.connection) {
+            None if !served.client.is_evicted() => thread::park(),
+            len_max => return len_max,
         }
-        let output = self.connection.output();
-        while !output.is_empty() {
-            match output.write_to(wire) {
-                Err(error) if error.kind() == ErrorKind::Interrupted => {}
-                written => self.shared.clients.traffic.of_threads.add_output(written?),
-            }
-        }
-        self.charge.note_written(&mut self.connection);
-        wire.flush()
     }
+}
+
+/// True if the client may move to an event loop for further requests. A client with a read turn
+/// (the right to send a long request while memory is tight) stays: the move would end it early.
+fn may_overlap(served: &ThreadClient) -> bool {
+    served.connection.wants_input() && !served.charge.takes_turn()
 }

@@ -42,6 +42,7 @@ use crate::clients::registry::Clients;
 use crate::config::{Config, Http, Io, NO_PEERS, PeerAddress, PreloadPhase, parse_directive};
 use crate::frontend::listener::{self, hand_over, hand_to_web};
 use crate::frontend::loops::PollLoop;
+use crate::frontend::threads::replies;
 use crate::frontend::unix_socket::UnixSocket;
 use crate::links::contacts::{Contacts, DetectorMessage};
 use crate::monitoring::executions::Executions;
@@ -70,6 +71,7 @@ use crate::state::links::LinkRecords;
 use crate::state::membership::Membership;
 use crate::state::queues::{ApplyJob, Queues, SnapshotWork, WalWork};
 use crate::state::repair_thread::RepairThread;
+use crate::state::reply_thread::ReplyThread;
 use crate::state::saves::Saves;
 use crate::state::script_thread::ScriptThread;
 use crate::state::search_threads::SearchThreads;
@@ -171,6 +173,7 @@ pub fn start_on(
     let executions = Executions::new(config.id, clock, parameters, Arc::clone(&clients.memory));
     let (cursor_seed, replication_seed) = (random()?.bits(), random()?.bits());
     let named_peers = data_dir.peers().iter().filter_map(|peer| peer.parse().ok()).collect();
+    let mut coalescer = Coalescer::new(config.request_timeout, &server_info.limits);
     let shared = Arc::new_cyclic(|itself| Shared {
         id: config.id,
         credentials: NodeCredentials::open(&config, certificates),
@@ -210,7 +213,8 @@ pub fn start_on(
         saves: Saves::new(),
         defrag: Mutex::default(),
         samples: Samples::new(started),
-        coalescer: Mutex::new(Coalescer::new(config.request_timeout, &server_info.limits)),
+        replies: ReplyThread::new(&mut coalescer),
+        coalescer: Mutex::new(coalescer),
         server_info: Arc::new(server_info),
         pool: Pool::default(),
         itself: itself.clone(),
@@ -419,6 +423,9 @@ fn spawn_all(
     }
     for (number, poll_loop) in idle_loops.into_iter().enumerate() {
         threads.spawn(&format!("poll-{number}"), move |shared| poll_loop.run(shared))?;
+    }
+    if shared.config.io == Io::Threads {
+        threads.spawn("reply", |shared| replies::run(shared))?;
     }
     let mut roster = LinkedPeers::default();
     roster::follow(shared, &mut roster)?;

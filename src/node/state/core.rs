@@ -60,10 +60,10 @@ use crate::process::files::FileLogReader;
 use crate::threading::stop::Stop;
 use crate::threading::waiter::Waiter;
 
-/// From this many waiting requests on, a client's thread leaves sending to the link's thread, which
+/// From this many waiting requests on, a client's thread leaves sending to another thread, which
 /// batches: by the time it is awake, other clients have added their requests. (When each of 64
 /// threads sent its own messages, the node served 15 % fewer writes a second.)
-const CROWD: usize = 4;
+pub const CROWD: usize = 4;
 
 /// The value of [`Core::leader`] while no leader is known.
 const NO_LEADER: u64 = u64::MAX;

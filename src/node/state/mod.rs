@@ -18,6 +18,7 @@
 //! | `subscriptions` | the table of subscribers |
 //! | `change_feed` | the latest changes of keys, and the Redis replicas that follow them |
 //! | `repair_thread` | the queue and the counters of the thread `repair` |
+//! | `reply_thread` | the clients of `--io threads` whose replies the thread `reply` writes |
 //! | `script_thread` | the queue of the thread `script` |
 //! | `search_threads` | the queue of queries, and their cursors |
 //! | `readers` | the threads that read values from the disk, and their queue |
@@ -63,6 +64,7 @@ pub mod queues;
 pub mod readers;
 pub mod readiness;
 pub mod repair_thread;
+pub mod reply_thread;
 pub mod saves;
 pub mod script_thread;
 pub mod search_threads;

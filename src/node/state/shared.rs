@@ -30,6 +30,7 @@ use super::links::LinkRecords;
 use super::membership::Membership;
 use super::readers::Readers;
 use super::repair_thread::RepairThread;
+use super::reply_thread::ReplyThread;
 use super::saves::Saves;
 use super::script_thread::ScriptThread;
 use super::search_threads::SearchThreads;
@@ -111,9 +112,11 @@ pub(crate) struct Shared {
     pub itself: Weak<Shared>,
     /// Limits the rate of warnings that clients or wrong settings may repeat.
     pub log_limiter: LogLimiter,
-    /// The loops that serve clients. With `--io threads`, they serve only subscribers.
+    /// The loops that serve clients. With `--io threads`, they serve only the clients that move.
     pub loops: Loops,
-    /// Batches the requests of the clients of all loops.
+    /// With `--io threads`, the thread that writes the replies to writes.
+    pub replies: ReplyThread,
+    /// Batches the requests of the clients of all loops, and the writes of threads' clients.
     pub coalescer: Mutex<Coalescer>,
 
     // The end of the node.

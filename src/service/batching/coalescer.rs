@@ -7,7 +7,8 @@
 //! their answers by their *tickets* (serial numbers).
 //!
 //! The event loops of a node share one coalescer, so more loops do not make the batches smaller.
-//! Any loop submits the requests that are due, including those of other loops.
+//! Any loop submits the requests that are due, including those of other loops. The clients that
+//! have threads of their own count as those of one further loop.
 //!
 //! Coalescing is sound. The joined requests are concurrent, so linearizability lets them take
 //! effect in any order, or all at once. A batch keeps each client's commands together and in order,
@@ -420,12 +421,10 @@ impl Coalescer {
         latest_writes[client.key] = write;
     }
 
-    /// Lets the writes of a client that is new to its loop follow a request that another thread has
+    /// Lets the writes of a client that is new to its loop follow a write that another thread has
     /// submitted for it.
-    pub fn adopt(&mut self, client: LoopClient, request: RequestHandle) {
-        if let RequestHandle::Write(id) = request {
-            self.set_latest_write(client, Some(Predecessor { seq: id.seq, part: 0 }));
-        }
+    pub fn adopt(&mut self, client: LoopClient, write: Predecessor) {
+        self.set_latest_write(client, Some(write));
     }
 
     /// True if this run can follow the client's latest write now. If not, that write must be

@@ -500,6 +500,13 @@ impl Connection {
         (reads_next && self.run().has_short_reads()).then(|| self.run().unanswered())
     }
 
+    /// True if the connection waits for the answer to a write, and has only replies left to do.
+    pub fn only_awaits_write(&self) -> bool {
+        let ConnState { pause, owes_delay, closing, .. } = &self.state;
+        let has_further_task = pause.is_some() || *owes_delay || *closing;
+        matches!(self.wait, Wait::Write(_)) && !self.has_later_requests() && !has_further_task
+    }
+
     /// True while a reader thread works on the next reply.
     pub fn awaits_reader(&self) -> bool {
         matches!(self.wait, Wait::ColdWindow(_) | Wait::Read(ReadWait::Readers { .. }))

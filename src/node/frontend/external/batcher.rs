@@ -12,7 +12,7 @@ use std::task::Waker;
 use std::time::Instant;
 
 use nodesync_service::{
-    Answer, ClientAnswer, Gathering, Inbox, LoopClient, Request, Requester, SharedAnswer, Ticket,
+    Answer, Gathering, Inbox, LoopClient, Request, Requester, SharedAnswer, Ticket,
 };
 use slab::Slab;
 
@@ -165,21 +165,8 @@ impl ExternalBatcher {
     fn settle(&mut self, answer: SharedAnswer) {
         let requesters = answer.split(|requester, own| {
             let (mailbox, ticket) = self.waiting.remove(requester.client.key);
-            mailbox.post(|mail| mail.add_answer(ticket, owned(own)));
+            mailbox.post(|mail| mail.add_answer(ticket, own.into_owned()));
         });
         self.shared.coalescer.lock().reuse(requesters);
-    }
-}
-
-/// A client's part of an answer, in a form that can wait in its mailbox.
-fn owned(answer: ClientAnswer<'_>) -> Answer {
-    match answer {
-        ClientAnswer::Outcomes(outcomes, entry) => Answer::Outcomes(outcomes, entry),
-        ClientAnswer::Stamped { existed, by } => Answer::Stamped { existed: existed.to_vec(), by },
-        ClientAnswer::MayRead => Answer::MayRead,
-        ClientAnswer::Job(end) => Answer::Job(end),
-        ClientAnswer::Reply(reply) => Answer::Reply(reply),
-        ClientAnswer::Shares(parts) => Answer::Shares(parts),
-        ClientAnswer::Unserved(unserved) => Answer::Unserved(unserved),
     }
 }

@@ -16,7 +16,7 @@ use mio::{Interest, Registry, Token};
 use nodesync_client::tls::Wire;
 
 use super::ServingLoop;
-use crate::clients::mailbox::{LoopMailbox, MovedClient, NewSocket};
+use crate::clients::mailbox::{LoopMailbox, MovedClient, NewSocket, RequestInFlight};
 use crate::clients::silence::Progress;
 use crate::clients::unauthenticated::{ConnectionHandle, UnauthenticatedGuard};
 use crate::frontend::loop_socket::{LoopSocket, SocketClient, SocketStage};
@@ -72,10 +72,10 @@ impl ServingLoop<'_> {
         drop(held);
         client.charge.update(&mut client.connection, false);
         client.client.set_place(self.mailbox, key);
-        if let Some(request) = request {
-            self.shared.coalescer.lock().adopt(self.client(key), request);
-            client.requests = 1;
+        if let Some(RequestInFlight::Write(write)) = request {
+            self.shared.coalescer.lock().adopt(self.client(key), write);
         }
+        client.requests = usize::from(request.is_some());
         // A stop must wait for the replies that the client may still have.
         client.busy = Some(self.shared.clients.busy());
         let socket = self
@@ -84,6 +84,7 @@ impl ServingLoop<'_> {
             .insert(LoopSocket::new(stream, tls, address, counted, None));
         socket.login_guard = login_guard.map(|guard| place(guard, self.mailbox, key));
         socket.stage = SocketStage::Client(Box::new(client));
+        socket.is_adopted = true;
         // Try a read: the system does not report bytes that TLS has decrypted already.
         socket.is_readable = true;
         if socket.has_left_while_blocked() {

@@ -148,6 +148,20 @@ impl ServingLoop<'_> {
             socket.unpark(&self.shared.clients);
             Wire::new(&socket.stream, &mut socket.tls).end();
             self.leave(key, &mut socket.stage);
+            if socket.is_adopted {
+                self.removed_adopted.push(socket.stream);
+            }
+        }
+    }
+
+    /// Closes the adopted sockets that this turn has removed.
+    ///
+    /// Closing a descriptor is not enough while another thread has a duplicate. The client would
+    /// see no end, and the socket's events would reach the next connection with its key (epoll(7)).
+    pub(super) fn close_adopted(&mut self, registry: &Registry) {
+        for mut stream in self.removed_adopted.drain(..) {
+            let _ = registry.deregister(&mut stream);
+            let _ = stream.shutdown(Shutdown::Both);
         }
     }
 

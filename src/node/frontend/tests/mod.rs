@@ -2,13 +2,14 @@
 //!
 //! Each reply is known to the byte, so an extra, missing or misplaced reply fails the test. At the
 //! end no client, no connection and no request may be left. `coalescer.rs` works without sockets,
-//! and `idle.rs` with a few clients. The integration tests cover malicious clients in a whole
+//! `idle.rs` with a few clients, and `threads.rs` with the other front end. The integration tests cover malicious clients in a whole
 //! cluster, and malformed requests.
 
 mod coalescer;
 mod crowds;
 mod doors;
 mod idle;
+mod threads;
 
 use std::io::{Read, Write};
 use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
@@ -188,18 +189,18 @@ fn stay(shared: &Shared, name: &str, rng: &mut Rng) {
 
 #[test]
 fn every_client_gets_its_own_replies_in_order_beside_those_that_vanish_trickle_and_half_close() {
-    serve_all_kinds_of_clients("1");
+    let scratch = tempfile::tempdir().unwrap();
+    serve_all_kinds_of_clients(start_loop(scratch.path(), WAIT_MAX));
 }
 
 #[test]
 fn the_clients_of_loops_that_share_their_batches_get_their_own_replies_too() {
-    serve_all_kinds_of_clients("4");
+    let scratch = tempfile::tempdir().unwrap();
+    serve_all_kinds_of_clients(start_loops(scratch.path(), WAIT_MAX, "4"));
 }
 
-fn serve_all_kinds_of_clients(loops: &str) {
+fn serve_all_kinds_of_clients(node: Node) {
     const CLIENTS: u64 = 320;
-    let scratch = tempfile::tempdir().unwrap();
-    let node = start_loops(scratch.path(), WAIT_MAX, loops);
     let shared = &node.shared;
     let together = Barrier::new(CLIENTS as usize);
     scope(|scope| {
