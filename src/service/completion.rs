@@ -40,6 +40,7 @@ use nodesync_base::types::{
 };
 use nodesync_protocol::{JobEnd, Reply};
 use nodesync_store::{Applied, StateDigest};
+use smallvec::SmallVec;
 
 /// The result of a [`Request`](super::Request).
 #[derive(Debug)]
@@ -226,7 +227,7 @@ impl Answers {
         if self.ready.is_empty() {
             return;
         }
-        let mut sleeping: Vec<Arc<dyn Inbox>> = Vec::new();
+        let mut sleeping = SmallVec::<Arc<dyn Inbox>, 4>::new();
         for (reply_to, answer) in self.ready.drain(..) {
             if reply_to.inbox.put(reply_to.ticket, answer) {
                 sleeping.push(reply_to.inbox);
