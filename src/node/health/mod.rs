@@ -48,6 +48,7 @@ pub use group_report::GroupReport;
 pub use merge::merged;
 pub use redis_replicas::{KeptReplica, ReplicaReport};
 pub use report::{PeerReport, Report, SECTIONS};
+pub(crate) use scripts::scripts_are_near_bound;
 
 /// All conditions that one node knows of, the worst first.
 pub fn conditions(report: &Report) -> Vec<Condition> {

@@ -27,7 +27,12 @@ pub fn memory_remedy(report: &Report) -> Option<&'static str> {
 fn bound_remedy(report: &Report) -> Option<&'static str> {
     let (used, max) = (report.number("used_memory_scripts")?, report.number("maxmemory_scripts")?);
     let remedy = "run `SCRIPT FLUSH`, delete functions, or raise maxmemory-scripts";
-    (max > 0 && used > max / 100 * BOUND_PERCENT).then_some(remedy)
+    scripts_are_near_bound(used, max).then_some(remedy)
+}
+
+/// True if scripts of `used` bytes raise a warning at this `maxmemory-scripts`.
+pub(crate) fn scripts_are_near_bound(used: u64, max: u64) -> bool {
+    max > 0 && used > max / 100 * BOUND_PERCENT
 }
 
 /// Reports scripts that take much of the memory, or of their own bound.
@@ -37,6 +42,11 @@ pub fn memory(id: u32, report: &Report) -> Option<Condition> {
         None => ("maxmemory-scripts", "maxmemory_scripts", bound_remedy(report)?),
     };
     let (used, max) = (report.number("used_memory_scripts")?, report.number(field)?);
-    let text = format!("has {} of scripts and functions, and {name} is {}", size(used), size(max));
+    let (used, max) = (size(used), size(max));
+    let mut text = format!("has {used} of scripts and functions, and {name} is {max}");
+    if let Some(added @ 1..) = report.number("maxmemory_scripts_top_user_bytes") {
+        let user = report.text("maxmemory_scripts_top_user");
+        text += &format!(", and the user {user} has added {} there", size(added));
+    }
     Some(Condition::at(id, Kind::ScriptMemoryHigh, &text, remedy))
 }

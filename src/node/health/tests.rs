@@ -103,6 +103,14 @@ fn databases_and_scripts_warn_near_their_limits() {
 }
 
 #[test]
+fn the_warning_of_scripts_names_the_user_that_has_added_most() {
+    let near = "used_memory_scripts:900 maxmemory_scripts:1000 maxmemory:0";
+    let top = "maxmemory_scripts_top_user:cache maxmemory_scripts_top_user_bytes:800";
+    assert!(found(&format!("{near} {top}"))[0].cause.contains("the user cache has added 800"));
+    assert!(!found(near)[0].cause.contains("the user"));
+}
+
+#[test]
 fn a_node_is_unready_only_while_a_peer_serves_better() {
     let (full, loading) = ("aof_last_write_status:err", "search_indexes_loading:1");
     for (own, peer, is_ready) in [

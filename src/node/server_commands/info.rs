@@ -33,7 +33,7 @@ use nodesync_service::ReplicaLink;
 
 use self::privacy::without_key;
 use super::eviction::ignored_flag;
-use crate::health::DatabaseReport;
+use crate::health::{DatabaseReport, scripts_are_near_bound};
 use crate::process::logging::dropped_lines;
 use crate::state::backups::BackupProgress;
 use crate::state::shared::Shared;
@@ -328,6 +328,18 @@ fn client_limits(shared: &Shared, out: &mut String) {
     line(out, "maxclients_top_user_clients", count);
 }
 
+fn script_memory(shared: &Shared, out: &mut String) {
+    let used = shared.store.script_bytes() as u64;
+    let max = shared.server_info.config.read(setting::MAXMEMORY_SCRIPTS);
+    // As with the limits on clients, name a user only while an operator needs the name.
+    let top_user = scripts_are_near_bound(used, max).then(|| shared.store.scripts.top_user());
+    let (name, bytes) = top_user.flatten().unwrap_or_default();
+    line(out, "used_memory_scripts", used);
+    line(out, "maxmemory_scripts", max);
+    line(out, "maxmemory_scripts_top_user", name);
+    line(out, "maxmemory_scripts_top_user_bytes", bytes);
+}
+
 fn memory(shared: &Shared, status: &Status, out: &mut String) {
     let parts = shared.memory_parts(status);
     let (used, limits, clients) = (parts.total(), shared.memory_limits(), &shared.clients.memory);
@@ -350,8 +362,7 @@ fn memory(shared: &Shared, status: &Status, out: &mut String) {
     line(out, "used_memory_tracking", parts.tracking);
     line(out, "used_memory_tombstones", shared.store.tombstone_memory().bytes);
     line(out, "used_memory_lua", shared.scripts.lua_bytes());
-    line(out, "used_memory_scripts", shared.store.script_bytes());
-    line(out, "maxmemory_scripts", shared.server_info.config.read(setting::MAXMEMORY_SCRIPTS));
+    script_memory(shared, out);
     line(out, "number_of_cached_scripts", shared.store.scripts.count());
     let libraries = shared.store.libraries();
     line(out, "number_of_functions", libraries.functions());

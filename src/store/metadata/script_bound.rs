@@ -49,6 +49,13 @@ impl ScriptAuthors {
         self.0.lock().clear();
     }
 
+    /// The user that has added the most bytes, with their number.
+    pub fn largest(&self) -> Option<(String, usize)> {
+        let authors = self.0.lock();
+        let (user, author) = authors.iter().max_by_key(|(_, author)| author.bytes)?;
+        (author.bytes > 0).then(|| (user.clone(), author.bytes))
+    }
+
     /// True if a text fits beside `used` bytes. Then it counts for its user.
     pub fn admit(&self, text: NewText<'_>, used: usize) -> bool {
         let NewText { user, sha, len, bytes_max } = text;
@@ -85,5 +92,6 @@ mod tests {
         assert_eq!((0..99).filter(|number| add("hog", *number)).count(), 56);
         let added = [100, 100, 101, 102].map(|number| add("app", number));
         assert_eq!(added, [true, true, true, false], "a repeated text counts once");
+        assert_eq!(authors.largest(), Some(("hog".into(), 56_000)));
     }
 }

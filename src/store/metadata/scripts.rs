@@ -50,6 +50,12 @@ impl SharedScripts {
         self.authors.clear();
     }
 
+    /// The user that has added the most text through this node under `maxmemory-scripts`, with the
+    /// bytes of that text.
+    pub fn top_user(&self) -> Option<(String, usize)> {
+        self.authors.largest()
+    }
+
     /// The number of known scripts.
     pub fn count(&self) -> usize {
         self.read().count()

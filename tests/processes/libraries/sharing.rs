@@ -129,6 +129,7 @@ fn assert_operator_sees_the_culprit(node: &Node) {
     for finding in [
         &format!("refuses logins of the user {}", greedy::USER),
         &format!("database {} ", greedy::DATABASE),
+        &format!("the user {} has added", greedy::USER),
         "SCRIPT FLUSH",
     ] {
         assert!(status.contains(finding), "{finding}: {status}{errors}");
