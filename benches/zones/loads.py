@@ -15,11 +15,14 @@ if count == 1 then redis.call('PEXPIRE', KEYS[1], 600000) end
 return count"""
 
 # Of two groups, that of the clients owns the tag {a}, and the other one {b}.
-VALUE, COUNTER, QUEUE = "{a}value", "{b}counter", "{b}"
+VALUE, BACKGROUND, COUNTER, QUEUE = "{a}value", "{a}background", "{b}counter", "{b}"
 
 SET, GET, INCR, SCRIPT = ("SET", VALUE, "v"), ("GET", VALUE), ("INCR", COUNTER), ("EVAL", LIMITER, "1", COUNTER)
 
 CLIENTS_IN_ZONE = 20
+
+# After this many writes, the writers of all zones have connected.
+WARM_UP_WRITES = 2000
 
 
 @dataclass
@@ -43,6 +46,23 @@ class Load:
                     client.receive()
                 times.append(time.perf_counter() - began)
         return 1000 * statistics.median(times)
+
+    def latency_beside_writers_ms(self, pipeline: Sequence[Command]) -> float:
+        """The latency while clients in all zones keep writing another key."""
+        flags = ["-q", "-l", "-c", CLIENTS_IN_ZONE, "INCR", BACKGROUND]
+        call(self.addresses[0], "SET", BACKGROUND, "0")
+        with ExitStack() as stack:
+            commands = [[self.generator, "-h", host, "-p", port, *flags] for host, port in self.addresses]
+            writers = [spawn(stack, words, stdout=subprocess.DEVNULL) for words in commands]
+            while int(call(self.addresses[0], "GET", BACKGROUND)) < WARM_UP_WRITES:
+                self.check_running(writers)
+            latency = self.latency_ms(pipeline)
+            self.check_running(writers)
+            return latency
+
+    def check_running(self, writers: Sequence["subprocess.Popen[str]"]) -> None:
+        if any(writer.poll() is not None for writer in writers):
+            raise Failure(f"{self.generator} has failed")
 
     def increments(self, command: Command) -> float:
         """The rate of a command that raises the counter, from all zones."""
@@ -84,6 +104,9 @@ ROWS: dict[str, Callable[[Load], float]] = {
     "script on one key, a second": lambda load: load.increments(SCRIPT),
     "INCR of one key, a second": lambda load: load.increments(INCR),
     "one SET, ms": lambda load: load.latency_ms([SET]),
+    "one script, ms": lambda load: load.latency_ms([SCRIPT]),
+    "one GET, ms": lambda load: load.latency_ms([GET]),
+    "one GET beside writers, ms": lambda load: load.latency_beside_writers_ms([GET]),
     "20 × (script, SET), ms": lambda load: load.latency_ms(20 * [SCRIPT, SET]),
     "20 × (script, GET), ms": lambda load: load.latency_ms(20 * [SCRIPT, GET]),
     "20 × (MULTI, INCR, EXEC), ms": lambda load: load.latency_ms(20 * [("MULTI",), INCR, ("EXEC",)]),
