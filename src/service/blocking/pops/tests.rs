@@ -364,3 +364,24 @@ fn a_consumer_that_blocks_does_not_look_at_the_other_groups_of_its_stream() {
     let (few, many) = (steps_beside(100), steps_beside(400));
     assert!(many < 2 * few + 500, "{few} and {many} steps");
 }
+
+#[test]
+fn a_consumer_that_blocks_leaves_work_only_if_an_entry_has_come_since_its_poll() {
+    use nodesync_store::testing::requests;
+
+    let mut node = Node::default();
+    node.apply(requests::encoded("XGROUP CREATE s g $ MKSTREAM").into());
+    let block = |node: &mut Node| {
+        let poll = requests::encoded("XREADGROUP GROUP g c STREAMS s >");
+        let pop = Arc::new(BlockingPop::new(&Command::decode_all(&poll).next().unwrap().unwrap()));
+        let id = node.pops.join(node.now, "consumer", Arc::clone(&pop), false);
+        node.pops.look_after_join(node.now, &node.writer.store(), UnixTime(1_000), &pop);
+        id
+    };
+    let idle = block(&mut node);
+    assert_eq!(node.pops.next_at(), None);
+    node.pops.leave(idle);
+    node.apply(requests::encoded("XADD s 1-1 field value").into());
+    block(&mut node);
+    assert!(node.request().is_some());
+}
