@@ -15,8 +15,11 @@ use crate::common::{SOON, eventually};
 pub const USER: &str = "greedy";
 pub const DATABASE: &str = "3";
 
-/// The length of each value, and of each loaded script.
+/// The length of each value.
 pub const PAYLOAD_LEN: usize = 50_000;
+
+/// The length of each loaded script. Six of them take over 80 % of the test's bound.
+pub const SCRIPT_LEN: usize = 150_000;
 
 /// The refused connections that stay open at each node. A leak closes none, but the test's process
 /// has a limit on files.
@@ -27,7 +30,7 @@ const REFUSED_KEPT: usize = 120;
 const ENDLESS_SCRIPTS: usize = 6;
 
 /// The connections at each node that load scripts. Each load waits for its turn behind the user's
-/// endless scripts, so one connection makes fewer than two a second.
+/// endless scripts, so one connection makes one in three seconds.
 const LOADERS: usize = 6;
 
 /// The pause between two requests of a habit, which leaves the processors to the nodes.
@@ -88,7 +91,8 @@ impl Greedy {
                     greedy.loads.clone(),
                     "maxmemory-scripts".into(),
                     move |number| {
-                        let script = format!("return '{port}:{loader}:{number}:{}'", payload());
+                        let text = "x".repeat(SCRIPT_LEN);
+                        let script = format!("return '{port}:{loader}:{number}:{text}'");
                         vec!["SCRIPT".into(), "LOAD".into(), script]
                     },
                 );

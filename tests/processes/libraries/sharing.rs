@@ -68,7 +68,9 @@ fn configure(cluster: &mut Cluster) {
             "--maxmemory-scripts=1mb".into(),
             format!("--maxclients={MAXCLIENTS}"),
             format!("--maxclients-per-user={CONNECTIONS_PER_USER}"),
-            "--script-time-limit=100".into(),
+            // The limit holds for the neighbours too. On a busy machine, one of BullMQ's scripts
+            // can take over 100 ms.
+            "--script-time-limit=500".into(),
         ]);
     }
 }
@@ -100,7 +102,7 @@ fn start_tenant(tenant: &Tenant, ports: [u16; 2]) -> Program {
 fn await_limits(greedy: &Greedy) {
     let payloads = MAXMEMORY / greedy::PAYLOAD_LEN;
     await_more("the quota refuses writes", &greedy.writes.refused, payloads);
-    await_more("scripts are not loaded", &greedy.loads.refused, payloads);
+    await_more("scripts are not loaded", &greedy.loads.refused, MAXMEMORY / greedy::SCRIPT_LEN);
     await_more("logins are refused", &greedy.logins.refused, 2 * MAXCLIENTS);
     await_more("endless scripts are stopped", &greedy.endless_scripts.refused, 1);
 }
