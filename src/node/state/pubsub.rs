@@ -19,7 +19,7 @@
 //! 1. SUBSCRIBE: `src/protocol/command/pubsub.rs:subscribe` notes the connection's channel, and
 //!    `src/node/state/subscriptions.rs:listen` notes the client in the node's table
 //!    (`src/service/pubsub/subscriptions.rs:change`). With `--io threads` the client moves to a
-//!    poll loop (`src/node/frontend/threads.rs:move_to_a_loop`).
+//!    poll loop (`src/node/frontend/threads/client.rs:move_to_a_loop`).
 //! 2. PUBLISH: `publish` serves this node's listeners, numbers the message and gives it to each
 //!    link (`src/node/state/core.rs:relay`). No replica takes part. `src/node/links/link.rs:gather`
 //!    sends the message behind the replica's messages (`src/node/links/relay.rs:put_part`).

@@ -2,8 +2,8 @@
 //!
 //! Each reply is known to the byte, so an extra, missing or misplaced reply fails the test. At the
 //! end no client, no connection and no request may be left. `coalescer.rs` works without sockets,
-//! `idle.rs` with a few clients, and `threads.rs` with the other front end. The integration tests cover malicious clients in a whole
-//! cluster, and malformed requests.
+//! `idle.rs` with a few clients, and `threads.rs` with the other front end. The integration tests
+//! cover malicious clients in a whole cluster, and malformed requests.
 
 mod coalescer;
 mod crowds;

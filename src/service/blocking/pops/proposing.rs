@@ -212,8 +212,8 @@ impl<L> WaitingPops<L> {
         }
     }
 
-    /// Looks at the streams of a client that has just joined, so that an idle consumer need not wake
-    /// the thread that calls [`WaitingPops::next_work`]. Changes of keys must be reported already.
+    /// Checks the streams of a client that has just joined, so that an idle consumer leaves no work
+    /// for [`WaitingPops::next_work`]. Call it only once the changes of keys are being reported.
     pub fn look_after_join(&mut self, now: Now, store: &Store, clock: UnixTime, pop: &BlockingPop) {
         // A claim may meet any number of deleted entries: too many for an event loop.
         if pop.claims() {
