@@ -6,7 +6,7 @@ source "$RECIPES/common.sh"
 recipe operations 'nodesync 5000 127'
 put key kept
 healthy 3
-prints ' leader .* eu-1c$' nodesync status
+eventually prints ' leader .* eu-1c$' nodesync status
 prints '^well +zones +3 voters in 3 zones' nodesync doctor
 
 session recipe operations '$ nodesync member maintenance 5002 on'
