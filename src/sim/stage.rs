@@ -136,14 +136,25 @@ pub trait Stage: Cluster {
 
     /// Lets the world go on until `done`. Fails the promise `what` if that takes too long.
     fn wait(&mut self, what: &'static str, timeout: Duration, done: impl Fn(&View<'_>) -> bool) {
+        if !self.pass_until(timeout, done) && !self.has_failed() {
+            let how = self.view().describe();
+            self.fail(what, format!("not within {timeout:?}:{how}"));
+        }
+    }
+
+    /// Lets time pass until `done`, at most for `timeout`. True if it is done.
+    fn pass_until(&mut self, timeout: Duration, done: impl Fn(&View<'_>) -> bool) -> bool {
         let limit = self.now() + timeout;
-        while !self.has_failed() && !done(&self.view()) {
+        while !self.has_failed() {
+            if done(&self.view()) {
+                return true;
+            }
             if self.now() >= limit {
-                let how = self.view().describe();
-                return self.fail(what, format!("not within {timeout:?}:{how}"));
+                break;
             }
             self.pass(Duration::from_millis(20));
         }
+        false
     }
 
     /// Waits until the highest node leads, and each entry is durable and committed at all nodes.

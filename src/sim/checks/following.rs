@@ -13,6 +13,7 @@ use crate::oracle::cold_values::{IS_HEALED, are_healed};
 use crate::report::Report;
 use crate::stage::{RECOVERY_MAX, SERVICE_MAX, Stage};
 use crate::state::source::COUNTERS;
+use crate::view::View;
 
 /// The whole run. A broken promise is in the journal afterwards.
 pub fn live_following(stage: &mut impl Stage, options: &Options) -> Report {
@@ -21,9 +22,7 @@ pub fn live_following(stage: &mut impl Stage, options: &Options) -> Report {
     let steps = stage.view().scheduler.steps();
     calm_down(stage);
     stage.wait(IS_HEALED, RECOVERY_MAX, |view| are_healed(view.nodes));
-    stage.wait("the highest node leads, and follows the source", RECOVERY_MAX, |view| {
-        view.all_serve_under_the_highest() && !view.workloads.source_clients.await_link()
-    });
+    await_following(stage);
     serve_in_other_roles(stage);
     stage.silence_source();
     stage.wait("all nodes catch up with the source", RECOVERY_MAX, |view| {
@@ -39,6 +38,20 @@ pub fn live_following(stage: &mut impl Stage, options: &Options) -> Report {
     stage.check(stage.oracle().changes.check_sum(&stage.nodes()[0]));
     recover_from_disk(stage);
     Report { steps, ..stage.view().report() }
+}
+
+/// Waits until all nodes serve under the highest one, which follows the source.
+fn await_following(stage: &mut impl Stage) {
+    let follows = |view: &View<'_>| {
+        view.all_serve_under_the_highest() && !view.workloads.source_clients.await_link()
+    };
+    // The source may write more during a snapshot's transfer than a low bound lets the leader
+    // retain. The follower then needs one snapshot after the other, until the writes end.
+    if stage.plan().settings.retained_log_max.is_some() && !stage.pass_until(RECOVERY_MAX, follows)
+    {
+        stage.silence_source();
+    }
+    stage.wait("the highest node leads, and follows the source", RECOVERY_MAX, follows);
 }
 
 /// After REPLICAOF NO ONE, another node at once counts on from the source's last value.
