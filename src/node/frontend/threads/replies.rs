@@ -158,7 +158,7 @@ impl<'a> Registration<'a> {
     /// Sleeps until the client sends again, or until the socket's read time-out. Then takes the
     /// client back. `None` if it has moved to an event loop.
     pub fn take_back(&mut self, socket: &TcpStream) -> Option<Box<ThreadClient>> {
-        let pending = Arc::clone(&self.pending);
+        let pending = &*self.pending;
         loop {
             // The end of the stream and an error count as input: the next read finds them again.
             let has_input = !socket.peek(&mut [0]).is_err_and(|error| {
@@ -173,6 +173,7 @@ impl<'a> Registration<'a> {
                 ReplyState::Written(client) => return Some(client),
                 ReplyState::Awaited(client) if has_input => {
                     self.move_in_flight(client, state);
+                    self.is_abandoned = true;
                     return None;
                 }
                 ReplyState::Awaited(client) => *state = ReplyState::Awaited(client),
@@ -184,7 +185,7 @@ impl<'a> Registration<'a> {
 
     /// Moves a client to an event loop, because it overlaps its requests. The lock of `state` keeps
     /// the answer back until the loop has the client.
-    fn move_in_flight(&mut self, client: Box<ThreadClient>, mut state: MutexGuard<'_, ReplyState>) {
+    fn move_in_flight(&self, client: Box<ThreadClient>, mut state: MutexGuard<'_, ReplyState>) {
         let Shared { coalescer, core, .. } = self.shared;
         // The client's next write names this one as its predecessor, so it needs an id now.
         coalescer.lock().hurry(self.key);
@@ -194,7 +195,6 @@ impl<'a> Registration<'a> {
         if let Some(relay) = client.move_to_a_loop(self.shared, Some(request)) {
             *state = ReplyState::Relayed(relay);
         }
-        self.is_abandoned = true;
     }
 }
 
