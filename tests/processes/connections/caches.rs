@@ -23,12 +23,14 @@ impl Cache {
 
     /// Waits for the message about this key, or about all keys. A node sends the latter if its
     /// first client begins to track keys during an entry, such as a transaction's late commit.
+    #[track_caller]
     pub fn hear_of_key_or_all(&mut self, key: &str) {
         self.hear_any(&[Reply::Array(vec![Reply::Bulk(key.into())]), Reply::Nil]);
     }
 
     /// Waits for the message that this key has changed, or all keys without one. It may be told
     /// twice of a key that it has read at the moment of the change, so others are skipped.
+    #[track_caller]
     pub fn hear(&mut self, key: Option<&str>) {
         let expected = match key {
             Some(key) => Reply::Array(vec![Reply::Bulk(key.into())]),
@@ -46,6 +48,7 @@ impl Cache {
         assert_eq!(self.listener.receive().unwrap().items().last(), Some(&expected));
     }
 
+    #[track_caller]
     fn hear_any(&mut self, expected: &[Reply]) {
         loop {
             match self.listener.receive() {

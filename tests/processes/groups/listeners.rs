@@ -52,8 +52,14 @@ fn noloop_withholds_no_change_after_a_pipeline_that_ends_with_a_read(side: &Side
 }
 
 fn noloop_hides_only_the_writes_of_the_own_script(side: &Side<'_>, key: &str) {
-    const EXTEND: &str = "redis.call('pexpire', KEYS[1], 600000) return redis.call('get', KEYS[1])";
-    let extend = |cache: &mut Cache| cache.reader.call(&["EVAL", EXTEND, "1", key]).unwrap();
+    const EXTEND: &str = "redis.call('expire', KEYS[1], ARGV[1]) return redis.call('get', KEYS[1])";
+    // An equal expiry is no change, and two scripts may run in the same millisecond. So each call
+    // asks for a longer time than the previous one.
+    let mut seconds = 600;
+    let mut extend = |cache: &mut Cache| {
+        seconds += 1;
+        cache.reader.call(&["EVAL", EXTEND, "1", key, &seconds.to_string()]).unwrap()
+    };
     let (writer, marker) = (&mut side.node.resp(), side.own("marker"));
     let [mut cache, mut rival] = [(); 2].map(|()| Cache::new(side.node, &["NOLOOP"]));
     writer.set(key, "mine");
