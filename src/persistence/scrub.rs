@@ -1,5 +1,8 @@
 //! Scrubbing: reads the latest snapshot and the log in the background, so that damage is found
 //! while memory or a peer still has a good copy.
+//!
+//! A pass begins at a random file, so that frequent restarts leave no file unchecked. After damage
+//! in the log, the log begins a new segment, and a snapshot releases the earlier ones.
 
 use std::io::ErrorKind;
 use std::time::Duration;

@@ -1,4 +1,8 @@
 //! The snapshots in a node's directory: which form a new one takes, and when a file may go.
+//!
+//! A node without tiering writes an image if its data takes less than 4 MB, where a manifest would
+//! save nothing. It also does so when its disk is nearly full, because shared files hold dead
+//! bytes.
 
 use std::collections::BTreeMap;
 use std::io::{self, ErrorKind, Write};

@@ -3,6 +3,11 @@
 //!
 //! A complete copy of a slot makes all its older entries dead, so after one lap every older file
 //! can go. The copy comes from memory: no file is ever read in order to be compacted.
+//!
+//! A snapshot rewrites about 7/8 as many bytes as have changed, which keeps the key files at a
+//! little over twice the size of the data. It writes all keys when it cannot build on the previous
+//! snapshot: after FLUSHALL, a failed snapshot or damage, or when the list of changed keys has
+//! grown too long.
 
 use std::io;
 use std::ops::Range;

@@ -5,6 +5,10 @@
 //! The declared keys of a *job* (the scripts of one pipeline or MULTI) are loaded before the job
 //! begins. A run that meets any other cold value or page is abandoned, and the job runs again once
 //! the value is loaded.
+//!
+//! The script thread reads the disk itself when another run would cost more: if the script is slow,
+//! if its repeated runs make no progress, or if other writers wait for its keys. It also reads the
+//! pages that the check cannot foresee, such as those of KEYRANGE and the sources of SUNIONSTORE.
 
 use std::mem;
 use std::time::Duration;

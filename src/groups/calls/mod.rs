@@ -13,6 +13,14 @@
 //! `routing/fetches.rs` fetches the response.
 //!
 //! The file also has [`Context`], through which all other parts of the crate make their calls.
+//!
+//! # Rules
+//!
+//! - A write takes effect once. It has a unique id, and members keep its result for retries, within
+//!   a bound. A retry whose result was dropped gets `UNKNOWN`.
+//! - A redirect is a result too, and is decided when the entry is applied. The connection's later
+//!   commands in that entry are refused with it, so none overtakes.
+//! - A read waits for a ReadIndex, so a lagging member never redirects by an outdated layout.
 
 pub(crate) mod long_calls;
 pub(crate) mod offers;

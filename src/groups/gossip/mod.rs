@@ -13,6 +13,26 @@
 //!
 //! `details` handles the optional fields of a description, and `discovery` finds groups at new
 //! addresses.
+//!
+//! # Trust
+//!
+//! A group accepts a report only for its own slots and the sender's, never for those of a third
+//! group.
+//!
+//! A restored group may claim slots that have moved since its backup. So it serves nothing until
+//! all other groups have ended their moves with its former log, and have sent their layouts. It
+//! then drops the slots that have a later epoch anywhere. The other groups ignore a restored group
+//! while the original one still answers.
+//!
+//! # Removal
+//!
+//! A group's own log decides that the group leaves. `leave` is refused while the group has slots, a
+//! move, a lock, or a commit that another group has not finished. After `leave` it accepts none of
+//! these, so a transaction still in doubt with that decider aborts. The other groups learn of the
+//! removal by gossip, log it, and ignore that group from then on.
+//!
+//! The group with the lowest number owns the metadata. When it leaves, the next group takes over by
+//! logging the removal together with the final copy.
 
 pub(crate) mod details;
 pub(crate) mod discovery;

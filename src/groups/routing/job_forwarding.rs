@@ -7,6 +7,11 @@
 //! A job that changes function libraries goes to the *metadata group*, which owns them. Its client
 //! gets the reply only when all other groups have the new copy, so that every node can then call
 //! the new functions.
+//!
+//! A bundle takes effect atomically, but may end after any command, for example once its results
+//! are long. The connection then sends the rest again. If the result is lost, exactly the commands
+//! that were sent get `UNKNOWN`. Since a bundle may end anywhere, a MULTI with a script and a WATCH
+//! each travel alone.
 
 use nodesync_base::clock::Now;
 use nodesync_base::types::groups::{GossipReport, GroupStep, MESSAGES_SLOT, METADATA_SLOT};

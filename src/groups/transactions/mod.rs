@@ -18,6 +18,27 @@
 //! | `steps` | the steps of all transactions for one group share an entry |
 //! | `participant` | a member executes and validates a branch, outside of the log |
 //! | `recovery` | a leader ends the transactions whose coordinators are silent |
+//!
+//! # Conflicts and failures
+//!
+//! A command on a locked key becomes a transaction itself. After two conflicts a transaction locks
+//! its keys before it executes. Locks queue in log order, and are taken in the order of the groups,
+//! so no transaction starves or deadlocks.
+//!
+//! Eventual writes to a locked key are merged after `finish`, and expiry and eviction skip the key.
+//! A flush or a move admits no new lock, and waits for the existing ones. A group that seems to be
+//! down must answer a probe before any group locks a key.
+//!
+//! A decider that was restored from a backup may have lost its decision, so the groups ask each
+//! other. A group that has answered this question refuses a late `finish` from the lost log.
+//!
+//! # Linked keys
+//!
+//! A compaction rule of a time series lets a command reach keys that it does not name. If one of
+//! them is locked or in another group, the command is refused and becomes a transaction. So closing
+//! a bucket of another group takes three commits: the refusal, `prepare` and `commit`. An EXEC that
+//! creates links by RESTORE, MOVE or TS.LOADCHUNK and may then follow them always becomes a
+//! transaction, because the look-up of linked keys cannot see those links.
 
 mod attempt;
 mod batch;

@@ -29,6 +29,29 @@
 //! | `read`, `cache` | a snapshot's values and their encodings from blocks; blocks from files |
 //! | `directory` | the handles of files |
 //! | `open_files`, `counters` | the reads of cold values |
+//!
+//! # Blocks of collections
+//!
+//! A collection is a tree whose branches stay in memory. A *cold child* replaces a leaf, or a
+//! branch of leaves, by the reference to its block and a summary of its elements: about 170 bytes.
+//! Branches on disk hold the same summaries, so a starting node reads no cold page. Trims and
+//! digests work on the summaries, and read only the pages at the ends of their range.
+//!
+//! | part | one block holds |
+//! |---|---|
+//! | the middle of a list, a stream or a series | up to 64 leaves, and at most 1 MB |
+//! | its first and its last 64 leaves | one leaf, so that a push or a pop rewrites little |
+//! | a hash, a set, each tree of a sorted set | one leaf: up to 1 KB, or one longer element |
+//!
+//! A document, a sketch or an edited string of 1 MB or more stays in memory while it keeps
+//! changing, so that a small edit does not rewrite it.
+//!
+//! # Loading more than fits
+//!
+//! The values of a peer's image, a backup or a moving slot go into value files as they are decoded
+//! (`spill`). A follower frees the image while it reads it, if its file system can punch holes. So
+//! it needs disk space only for its old files and the new ones. A missing value file makes only its
+//! own keys unreadable, unless it holds a branch.
 
 mod blocks;
 mod cache;

@@ -9,6 +9,29 @@
 //!
 //! The plan rests on hints about owners, and safety does not depend on it. A group sends back the
 //! steps that it cannot execute, and the rest of the pipeline gets a new plan.
+//!
+//! # Why two commits
+//!
+//! Let a client write `a` in one group and then `b` in another. No reader may see `b` without `a`,
+//! and the entry of `a` may be lost with its leader. So `b` can become visible only by an entry
+//! that is proposed after `a` is durable. That makes two commits in a row, as long as each group
+//! serves reads from its own log. A reply after one commit would need a protocol in which no single
+//! log decides, and whose recovery needs every group.
+//!
+//! The planner uses a transaction only from three changes of group on, because a transaction has
+//! further costs. Executing takes a round trip, a conflict repeats all steps, and the next pipeline
+//! on the same keys waits for `finish`.
+//!
+//! # Messages
+//!
+//! Only the client's node can keep a connection's messages in order, and it applies only its own
+//! group's log. If a notification could overtake a PUBLISH, a call therefore ends at that message,
+//! which counts as two changes of group. A transaction goes on past the message. The client's group
+//! then decides the transaction, even if it owns none of the keys, and the node sends the messages
+//! at `commit`, before the other groups write.
+//!
+//! A script that runs in another group returns its messages with its reply, and the client's node
+//! sends them. They are lost if the result is unknown.
 
 pub mod jobs;
 

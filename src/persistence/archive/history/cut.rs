@@ -3,6 +3,12 @@
 //! Each log first ends at the wanted time. The ends then move back until no step lacks its cause.
 //! The result depends on the histories alone, so each machine of a restore finds the same one. Only
 //! one group's state is in memory at a time, at the price of replaying each log twice.
+//!
+//! The search examines only the steps near the ends, which is safe while the groups' clocks differ
+//! by at most `CLOCK_SKEW_MS`. Right after the beginning of a history or a gap, the margin is
+//! `FIRST_SKEW_MS`, and an earlier point is refused. The log of an idle group may end before the
+//! wanted time. It is then cut at its end, with a warning, and the other logs move back if they
+//! rely on a step that it lacks.
 
 use std::cmp::Reverse;
 use std::io::{self, ErrorKind};

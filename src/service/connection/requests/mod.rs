@@ -17,6 +17,15 @@
 //! | `long_request` | reserves working memory before a long request is read |
 //! | `ahead` | launches further runs while the oldest run waits |
 //! | `counting` | counts and times the commands for the statistics |
+//!
+//! # Why a subscription waits
+//!
+//! SUBSCRIBE and its relatives cannot share a commit with the writes around them. Suppose that `SET
+//! a 1`, `SUBSCRIBE c`, `SET b 1` at a follower did. Another client can see `b` at the leader
+//! before the follower knows of the commit, and then publish at the follower. That message must
+//! arrive, so the subscription must exist already. But the follower cannot tell this from a run in
+//! which `a` never commits, where the subscription would precede the write. Only a majority could
+//! tell the two apart, and a lone PUBLISH must not need one.
 
 mod ahead;
 mod counting;

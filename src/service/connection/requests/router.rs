@@ -4,6 +4,18 @@
 //!
 //! The command's consistency decides the route, with one exception. After an unanswered write, an
 //! eventual read or blind write *piggybacks*: it goes through the log too, and shares that commit.
+//!
+//! | consistency | commands | route |
+//! |---|---|---|
+//! | strong | a run with a write in it | through the log, as one batch |
+//! | strong | a run of reads | from the store, after a ReadIndex |
+//! | eventual | SET without options, MSET, DEL, UNLINK | stamped with a version by one node |
+//! | eventual | every other write, FLUSHALL included | through the log, as one batch |
+//! | eventual | reads | from the state of this node |
+//!
+//! Several runs that need a majority may be in flight together. Any other run waits for those
+//! before it. So each command of a pipeline takes effect after the earlier ones, in any mix of
+//! modes.
 
 use nodesync_base::types::groups::key_slot;
 use nodesync_base::types::{Consistency, Database};

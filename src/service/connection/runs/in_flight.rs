@@ -9,6 +9,11 @@
 //!
 //! An early ReadIndex stays valid while the runs before it are sent again, because this node has
 //! applied a run before it answers it. Only a run that another group serves voids the ReadIndex.
+//!
+//! The chain is needed because the log may reorder two proposals of one node, for example when they
+//! are resent to a new leader. Buffering an early successor in the state machine would save the
+//! retry. But every replica would have to keep it, and to agree on when its predecessor will never
+//! come.
 
 use std::mem;
 
