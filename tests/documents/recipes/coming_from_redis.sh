@@ -18,6 +18,14 @@ has before 1
 prints '^source 127.0.0.1:6379: link up' nodesync status
 prints READONLY nodesync cli SET ours 1
 
+# Going back from the copy leaves the source as it was, and allows another attempt.
+prints '^OK$' recipe coming-from-redis 'nodesync cli --node 5000 REPLICAOF NO ONE FORCE'
+nodesync cli FLUSHALL
+nodesync cli FUNCTION FLUSH
+prints '^1$' redis-cli -p 6379 GET before
+recipe coming-from-redis 'redis-cli -p 6379 CONFIG SET repl-backlog-size'
+has before 1
+
 # A switch that cannot stop the source's writers must leave the link alone.
 redis-cli -p 6379 CONFIG SET requirepass secret
 prints NOAUTH recipe coming-from-redis 'nodesync migrate --node 5000 --from-redis 127.0.0.1:6379 --switch --keep'
