@@ -4,7 +4,8 @@
 source "$RECIPES/common.sh"
 needs redis-cli
 
-recipe audit-log 'nodesync 5000'
+grep '^audit-log = ' "$PROJECT/docs/guides/audit-log.md" | sed 's,/.*/,,' >nodesync.toml
+nodesync 5000 --config nodesync.toml &
 node=$!
 put key 1
 recipe audit-log 'nodesync cli FLUSHALL'
