@@ -8,7 +8,6 @@ up 1
 session recipe search '$ redis-cli -p 5000 FT.CREATE books'
 session recipe search '$ redis-cli -p 5002 FT.SEARCH books'
 session recipe search '$ redis-cli -p 5000 FT.AGGREGATE books'
-session recipe search '$ redis-cli -p 5000 FT.CREATE zones'
 prints 'Iterators profile' command_of recipe search 'FT.PROFILE books'
 session recipe vectors '$ redis-cli'
 

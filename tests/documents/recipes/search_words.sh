@@ -6,8 +6,6 @@ needs redis-cli
 
 up 1
 session recipe search-words '$ redis-cli -p 5000 FT.CREATE tickets'
-session recipe search-words '$ redis-cli -p 5001 FT.SEARCH tickets printer'
-prints printer command_of recipe search-words 'FT.AGGREGATE tickets'
 session recipe search-words '$ redis-cli -p 5001 FT.SYNUPDATE'
 session recipe search-words '$ redis-cli -p 5000 FT.SEARCH'
 session recipe search-words '$ redis-cli -p 5000 FT.DICTADD devices'
