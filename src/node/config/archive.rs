@@ -12,7 +12,7 @@ use super::values::Span;
 /// The flags of the archive.
 #[derive(Clone, Debug, Args)]
 pub struct ArchiveFlags {
-    /// Directory or `s3://BUCKET/PREFIX` that keeps the history
+    /// Directory or `s3://BUCKET/PREFIX` for the continuous backup
     #[arg(long, env = "NODESYNC_ARCHIVE", value_name = "LOCATION")]
     #[arg(help_heading = heading::STORAGE)]
     pub archive: Option<PathBuf>,

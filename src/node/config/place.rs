@@ -70,7 +70,9 @@ pub(super) fn is_file(text: &str) -> bool {
 impl Args for Place {
     fn augment_args(command: Command) -> Command {
         let port = Arg::new(PORT).long(PORT).short('p').value_name("PORT");
-        let port = port.help("PORT as a flag").help_heading(heading::CLUSTER);
+        let port = port
+            .help("Port for clients and peers, instead of the argument")
+            .help_heading(heading::CLUSTER);
         let port = port.value_parser(value_parser!(u16));
         // Kubernetes sets this variable too, for a Service with the name `nodesync`.
         let variable = "NODESYNC_PORT";
@@ -78,8 +80,9 @@ impl Args for Place {
         let is_ours = !std::env::var(variable).is_ok_and(is_none);
         let port = if is_ours { port.env(variable) } else { port };
         let peers = Arg::new(PEERS).long(PEERS).value_name("PEER,…").env("NODESYNC_PEERS");
-        let peers =
-            peers.help("The peers as a comma-separated list").help_heading(heading::CLUSTER);
+        let peers = peers
+            .help("The other members as [ID=]HOST:PORT, instead of the arguments")
+            .help_heading(heading::CLUSTER);
         let peers = peers.action(ArgAction::Append).value_parser(PeerList::from_str);
         let first = Arg::new(FIRST_WORD).value_name("PORT").required_unless_present(PORT);
         let first =

@@ -20,7 +20,7 @@ pub struct SourceArgs {
     #[arg(value_name = "PASSWORD", help_heading = heading::SECURITY)]
     masterauth: Option<String>,
 
-    /// File whose first line is that password
+    /// File whose first line is the password at that source
     #[arg(long, env = "NODESYNC_MASTERAUTH_FILE", conflicts_with = "masterauth")]
     #[arg(value_name = "FILE", help_heading = heading::SECURITY)]
     masterauth_file: Option<PathBuf>,

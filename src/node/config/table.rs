@@ -62,7 +62,7 @@ pub struct NodeArgs {
     #[arg(long, env = "NODESYNC_CONFIG", value_name = "FILE")]
     config: Option<PathBuf>;
 
-    /// Join the cluster of this node; needs an empty data directory
+    /// Any member of a cluster to join; needs an empty data directory
     #[arg(long, env = "NODESYNC_JOIN", value_name = "HOST:PORT")]
     #[arg(conflicts_with_all = Place::PEERS, help_heading = heading::CLUSTER)]
     join: Option<PeerAddress>;
@@ -71,7 +71,7 @@ pub struct NodeArgs {
     #[command(flatten)]
     placement: PlacementArgs;
 
-    /// Add a new Raft group (shard), without slots, to this node's cluster, or find that cluster
+    /// Any node of a cluster to which this Raft group is added as a shard without slots
     #[arg(long, env = "NODESYNC_EXTEND", value_name = "HOST:PORT", help_heading = heading::CLUSTER)]
     extend: Option<PeerAddress>;
 
@@ -84,7 +84,7 @@ pub struct NodeArgs {
     #[arg(value_name = "IP", help_heading = heading::NETWORK)]
     bind: IpAddr;
 
-    /// Further addresses; -IP may be missing
+    /// More addresses to listen on; -IP is skipped if absent
     #[arg(long, env = "NODESYNC_BIND_ALSO", value_delimiter = ',', allow_hyphen_values = true)]
     #[arg(value_name = "IP,…", help_heading = heading::NETWORK)]
     bind_also: Vec<BindAddress>
@@ -135,12 +135,12 @@ pub struct NodeArgs {
     #[arg(value_name = "X.Y.Z", help_heading = heading::CLIENTS)]
     redis_version: RedisVersion => redis_version: RedisVersion as Plain;
 
-    /// Name by which they ask for the leader
+    /// Master name under which Sentinel clients find the leader
     #[arg(long, env = "NODESYNC_SENTINEL_MASTER_NAME", default_value = "mymaster")]
     #[arg(value_name = "NAME", value_parser = master_name, help_heading = heading::SENTINEL)]
     sentinel_master_name: String => master_name: String as Plain, Uniform;
 
-    /// Let them find the nodes without a password
+    /// Let Sentinel clients discover the nodes without a password
     #[arg(long, env = "NODESYNC_SENTINEL_OPEN_DISCOVERY", default_value = "no")]
     #[arg(value_name = "yes|no", help_heading = heading::SENTINEL)]
     sentinel_open_discovery: Switch => has_open_discovery: bool as YesNo;
@@ -150,7 +150,7 @@ pub struct NodeArgs {
     #[arg(help_heading = heading::SENTINEL)]
     sentinel_port: Option<u16> => sentinel_port: Option<u16> as Optional;
 
-    /// Port at which they reach it through a proxy or NAT [default: the same]
+    /// Sentinel port announced to clients, behind a proxy or NAT [default: --sentinel-port]
     #[arg(long, env = "NODESYNC_SENTINEL_ADVERTISE_PORT", value_name = "PORT")]
     #[arg(help_heading = heading::SENTINEL)]
     sentinel_advertise_port: Option<u16> => sentinel_advertise_port: Option<u16> as Optional;
@@ -227,7 +227,7 @@ pub struct NodeArgs {
     #[arg(value_parser = millis, help_heading = heading::TIMEOUTS)]
     election_timeout: u64 => election_timeout: Duration as Millis, Uniform;
 
-    /// Wait after which a request fails
+    /// Time after which a waiting request fails
     #[arg(long, env = "NODESYNC_REQUEST_TIMEOUT", value_name = "MS", default_value_t = 10_000)]
     #[arg(value_parser = millis, help_heading = heading::TIMEOUTS)]
     request_timeout: u64 => request_timeout: Duration as Millis
@@ -238,23 +238,23 @@ pub struct NodeArgs {
     #[arg(value_parser = millis, help_heading = heading::TIMEOUTS)]
     disk_timeout: u64 => disk_timeout: Duration as Millis;
 
-    /// Least log between two snapshots
+    /// Minimum growth of the log between snapshots
     #[arg(long, env = "NODESYNC_SNAPSHOT_LOG", value_name = "BYTES", default_value = "64mb")]
     #[arg(help_heading = heading::STORAGE)]
     snapshot_log: ByteSize => snapshot_log_bytes: usize as Bytes;
 
-    /// Old log kept on disk for lagging members and the archive; default: 4 times the data,
-    /// at least 1gb
+    /// Old log kept on disk for lagging members and the archive [default: 4 times the data,
+    /// at least 1gb]
     #[arg(long, env = "NODESYNC_MAX_RETAINED_LOG", value_name = "BYTES")]
     #[arg(help_heading = heading::STORAGE)]
     max_retained_log: Option<ByteSize> => retained_log_max: Option<usize> as Bytes;
 
-    /// Time to undo a flush; 0: none
+    /// Time for which a flush can be undone
     #[arg(long, env = "NODESYNC_KEEP_FLUSHED", value_name = "S", value_parser = seconds)]
     #[arg(default_value = setting::KEEP_FLUSHED.default_text(), help_heading = heading::STORAGE)]
     keep_flushed: u64 => keep_flushed: Duration as Seconds;
 
-    /// Time to check all files once; 0: never
+    /// Period of checksum scans; 0: never
     #[arg(long, env = "NODESYNC_SCRUB_EVERY", value_name = "S", default_value_t = 86_400)]
     #[arg(value_parser = seconds, help_heading = heading::STORAGE)]
     scrub_every: u64 => scrub_every: Duration as Seconds;
@@ -295,7 +295,7 @@ pub struct NodeArgs {
     #[arg(long, env = "NODESYNC_MAXMEMORY", value_name = "BYTES", help_heading = heading::LIMITS)]
     maxmemory: Option<ByteSize> => memory_max: Option<usize> as Bytes;
 
-    /// Limit for all data, cold on disk; 0: no tiering
+    /// Limit for all data with tiering; 0: no tiering
     #[arg(long, env = "NODESYNC_MAXDISK", value_name = "BYTES")]
     #[arg(default_value = setting::MAXDISK.default_text(), help_heading = heading::LIMITS)]
     maxdisk: ByteSize => disk_max: u64 as Bytes;
@@ -356,7 +356,7 @@ pub struct NodeArgs {
     #[arg(help_heading = heading::STORAGE)]
     backup_keep: usize;
 
-    /// Existing directory or `s3://BUCKET/PREFIX` for them
+    /// Existing directory or `s3://BUCKET/PREFIX` for backups
     #[arg(long, env = "NODESYNC_BACKUP_DIR", value_name = "DIR", requires = "backup_every")]
     #[arg(help_heading = heading::STORAGE)]
     backup_dir: Option<PathBuf>;
@@ -408,7 +408,8 @@ pub struct NodeArgs {
 #[derive(Clone, Debug, clap::Args)]
 #[non_exhaustive]
 pub struct FurtherArgs {
-    /// Wait for the lead after losing it twice; doubles with each further loss
+    /// Time before a node that has lost the lead twice takes it back; doubles with each
+    /// further loss
     #[arg(long, env = "NODESYNC_TAKEOVER_PENALTY", value_name = "MS", default_value_t = 4_000)]
     #[arg(value_parser = millis, help_heading = heading::TIMEOUTS)]
     takeover_penalty: u64 => takeover_penalty: Duration as Millis;
@@ -423,12 +424,12 @@ pub struct FurtherArgs {
     #[arg(help_heading = heading::NETWORK)]
     tcp: Switch => has_tcp: bool as YesNo;
 
-    /// With `no`, the node stays single
+    /// With `no`, no other node can join this one
     #[arg(long, env = "NODESYNC_ACCEPT_PEERS", value_name = "yes|no", default_value = "yes")]
     #[arg(help_heading = heading::SECURITY)]
     accept_peers: Switch => accepts_peers: bool as YesNo;
 
-    /// "COMMAND NEW" renames, and "COMMAND" disables
+    /// "COMMAND NEW" renames a command; "COMMAND" alone disables it
     #[arg(long, env = "NODESYNC_RENAME_COMMAND", value_name = "NAMES", hide_env_values = true)]
     #[arg(help_heading = heading::SECURITY)]
     rename_command: Vec<String> => renamed_commands: Vec<String> as FirstWords, Uniform;
@@ -442,7 +443,7 @@ pub struct FurtherArgs {
     #[arg(long, env = "NODESYNC_DUMP_FILE", value_name = "FILE", help_heading = heading::STORAGE)]
     dump_file: Option<OsString> => dump_file: Option<PathBuf> as File;
 
-    /// The cluster's public keys of age for archive and backups, or `none`
+    /// Public keys (`age1…`) that encrypt the cluster's archive and backups, or `none`
     #[arg(long, env = "NODESYNC_ENCRYPT_TO", value_name = "KEYS", help_heading = heading::STORAGE)]
     encrypt_to: Option<String> => encrypt_to: Option<String> as Optional, Cluster
         where |keys| keys.iter().all(|key| key.parse::<Recipients>().is_ok())

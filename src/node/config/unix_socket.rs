@@ -12,7 +12,7 @@ pub struct UnixSocketArgs {
     #[arg(long, env = "NODESYNC_UNIXSOCKET", value_name = "PATH", help_heading = heading::NETWORK)]
     pub unixsocket: Option<PathBuf>,
 
-    /// Its permissions; 0: by the umask
+    /// Permissions of the Unix socket; 0: by the umask
     #[arg(long, env = "NODESYNC_UNIXSOCKETPERM", default_value = "0", value_parser = permissions)]
     #[arg(value_name = "OCTAL", help_heading = heading::NETWORK)]
     pub unixsocketperm: u32,

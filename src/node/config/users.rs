@@ -15,7 +15,7 @@ pub struct UserArgs {
     #[arg(long, env = "NODESYNC_ACLFILE", value_name = "FILE", help_heading = heading::SECURITY)]
     pub aclfile: Option<PathBuf>,
 
-    /// Instead of that file: "NAME RULE…" of each user
+    /// A user as "NAME RULE…", instead of --aclfile; may be repeated
     #[arg(long, env = "NODESYNC_ACL_USER", hide_env_values = true, conflicts_with = "aclfile")]
     #[arg(value_name = "USER", help_heading = heading::SECURITY)]
     pub acl_user: Vec<String>,

@@ -1,7 +1,7 @@
 //! A health condition: a problem that needs an operator's attention, with its cause and remedy.
 //!
 //! Tools, metrics and `/readyz` must agree on the name and severity of each problem, so one table
-//! here defines all kinds. docs/reference/metrics.md lists them.
+//! here defines all kinds. docs/reference/metrics.md is generated from it.
 
 use std::fmt;
 
@@ -99,7 +99,7 @@ kinds! {
     CatchingUp: "catching_up", Degraded;
     /// A starting member has crashed in two or more earlier starts.
     CrashLoop: "crash_loop", Degraded;
-    /// A member applies no entries until a peer has mended its state.
+    /// A member applies no entries until a peer has repaired its state.
     StateDamaged: "state_damaged", Degraded;
     /// A member lags by over a second.
     Lagging: "lagging", Degraded;
@@ -158,7 +158,8 @@ kinds! {
     MoveUnconfirmed: "move_unconfirmed", Warning;
     /// A member has refused or dropped a replica of Redis within a minute.
     RedisReplicaFailing: "redis_replica_failing", Warning;
-    /// No member feeds the Redis that `migrate --keep-replica` has kept.
+    /// The Redis of `migrate --keep-replica` follows no member, or is silent. Only the tools and
+    /// the live page report this.
     RedisReplicaGone: "redis_replica_gone", Warning;
     /// A member still has the state before a FLUSHALL or FLUSHDB.
     FlushUndoable: "flush_undoable", Warning;
@@ -171,7 +172,7 @@ kinds! {
     /// A member serves all clients, although an environment variable that another Redis image would
     /// read has a password.
     PasswordIgnored: "password_ignored", Warning;
-    /// A member runs with another value than its settings have.
+    /// A member runs with a value that differs from its configuration.
     SettingDiffers: "setting_differs", Warning;
     /// Two members differ in a setting that must be equal.
     SettingUnequal: "setting_unequal", Warning;
@@ -181,7 +182,7 @@ kinds! {
     TwoVoters: "two_voters", Warning;
     /// An edit has left a mistake in a member's configuration file.
     ConfigInvalid: "config_invalid", Warning;
-    /// A member began without data that lies beside its directory.
+    /// A new member has found an RDB file, an AOF or another data directory, and not loaded it.
     DataNotLoaded: "data_not_loaded", Warning;
     /// The dump file is still that of Redis, or over a day old.
     DumpStale: "dump_stale", Warning;

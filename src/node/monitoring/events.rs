@@ -216,7 +216,7 @@ fn json(name: &str, fields: &[(&str, Value)]) -> Value {
     Value::Object(object)
 }
 
-/// The name and the fields of an event. docs/reference/metrics.md lists them.
+/// The name and the fields of an event. docs/reference/events.md lists them.
 fn fields(event: &Event) -> (&'static str, Vec<(&'static str, Value)>) {
     let id = |node: &NodeId| Value::from(node.0);
     let ids = |nodes: &[NodeId]| vec![("members", nodes.iter().map(id).collect::<Value>())];

@@ -1,5 +1,5 @@
 //! `/metrics` exports the node's figures for Prometheus, in its text format (version 0.0.4).
-//! docs/reference/metrics.md lists them.
+//! docs/reference/metrics.md is generated from their help texts.
 //!
 //! Most figures are lines of INFO under the names that Prometheus expects. So one place computes
 //! them, and INFO and `/metrics` always agree. The functions `of_…` add the other figures, mostly
