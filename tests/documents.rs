@@ -16,6 +16,10 @@ mod common;
 mod conditions;
 #[path = "documents/exits.rs"]
 mod exits;
+#[path = "documents/flags.rs"]
+mod flags;
+#[path = "documents/generated.rs"]
+mod generated;
 #[path = "common/history.rs"]
 mod history;
 #[path = "documents/links.rs"]

@@ -1,14 +1,6 @@
-//! The health conditions: docs/reference/metrics.md lists all of them, and alerts cover them.
+//! The alerts of contrib/prometheus-alerts.yml cover each health condition.
 
 use nodesync::health::ConditionKind;
-
-#[test]
-fn the_manual_lists_each_kind_with_its_severity() {
-    for kind in ConditionKind::ALL {
-        let row = format!("| `{}` | {} |", kind.as_str(), kind.severity().as_str());
-        assert!(include_str!("../../docs/reference/metrics.md").contains(&row), "{row}");
-    }
-}
 
 /// The kinds that follow from an operator's command, and need no alert.
 const DELIBERATE: [&str; 4] =

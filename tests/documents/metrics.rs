@@ -1,5 +1,6 @@
-//! The names that a node reports: docs/reference/metrics.md has one row for each field of `INFO`,
-//! metric, field of `/api/status`, condition and event, and no other row.
+//! The names that a node reports. docs/reference/metrics.md is generated from them: metrics,
+//! conditions, and the fields of `INFO` and `/api/status`. docs/reference/info.md explains only
+//! fields that exist, and docs/reference/events.md has one row for each event.
 //!
 //! Running nodes show the names that the program composes. The source adds those that need a
 //! setting or a failure.
@@ -14,11 +15,15 @@ use crate::assert_none;
 use crate::common::client::ask;
 use crate::common::cluster::{Cluster, Node};
 use crate::common::{SOON, eventually, shared};
+use crate::generated::{Markdown, documented_row, listed};
 use crate::page::{Page, Row, files_below, quoted, root};
 
 type Names = BTreeSet<String>;
 
-const PAGE: &str = "docs/reference/metrics.md";
+/// The metrics that repeat a field of `INFO`.
+const FIGURES: &str = include_str!("../../src/node/web/metrics.txt");
+
+const CONDITIONS: &str = include_str!("../../src/node/health/condition.rs");
 
 /// Fields of `INFO` that go on with a number, and the manual's placeholder for it.
 const NUMBERED: [(&str, &str); 6] = [
@@ -61,8 +66,6 @@ fn differences(page: &Page, title: &str, names: &Names) -> Vec<String> {
             "has a second row"
         } else if cells.last().unwrap().is_empty() {
             "has no meaning"
-        } else if title != "event" && cells[cells.len() - 2].is_empty() {
-            "has no unit"
         } else {
             continue;
         };
@@ -74,17 +77,16 @@ fn differences(page: &Page, title: &str, names: &Names) -> Vec<String> {
 
 #[test]
 fn each_mistake_of_a_table_is_found() {
-    let text = "| metric | unit | meaning |\n|---|---|---|\n| `a` | s | x |\n| `a` | s | x |\n\
-                | `b`, `c` | s | x |\n| `d` | | x |\n| `e` | s | |\n";
-    let names = ["a", "b", "d", "e"].map(String::from).into();
+    let text = "| event | meaning |\n|---|---|\n| `a` | x |\n| `a` | x |\n| `b`, `c` | x |\n\
+                | `d` | |\n";
+    let names = ["a", "b", "d"].map(String::from).into();
     let expected = [
-        "p:4: metric a has a second row",
-        "p:5: metric b`, `c does not exist",
-        "p:6: metric d has no unit",
-        "p:7: metric e has no meaning",
-        "p: metric b has no row",
+        "p:4: event a has a second row",
+        "p:5: event b`, `c does not exist",
+        "p:6: event d has no meaning",
+        "p: event b has no row",
     ];
-    assert_eq!(differences(&Page::new("p", text), "metric", &names), expected);
+    assert_eq!(differences(&Page::new("p", text), "event", &names), expected);
 }
 
 /// The Rust files below a folder, without blanks, so that the layout of a call does not matter.
@@ -152,18 +154,52 @@ fn body(node: &Node, path: &str) -> String {
     response.split_once("\r\n\r\n").unwrap().1.into()
 }
 
-/// Each metric with its type.
-fn metrics(node: &Node, info_fields: &Names) -> BTreeMap<String, String> {
-    let mut metrics = BTreeMap::new();
-    for line in include_str!("../../src/node/web/metrics.txt").lines() {
-        let cells: Vec<&str> = line.split('|').map(str::trim).collect();
-        // A node silently leaves out a metric whose field is missing.
-        assert!(info_fields.contains(cells[2]), "INFO lacks the field of the metric {}", cells[0]);
-        metrics.insert(format!("nodesync_{}", cells[0]), cells[1].into());
+#[derive(Default)]
+struct Metric {
+    kind: String,
+    help: String,
+    labels: Names,
+    /// The field of `INFO` that has the same figure.
+    field: Option<&'static str>,
+}
+
+/// Adds what a response of `/metrics` says about each metric.
+fn add_exported(text: &str, metrics: &mut BTreeMap<String, Metric>) {
+    for family in text.split("# HELP ").skip(1) {
+        let mut lines = family.lines();
+        let (name, help) = lines.next().unwrap().split_once(' ').unwrap();
+        let metric = metrics.entry(name.into()).or_default();
+        metric.help = help.into();
+        metric.kind = lines.next().unwrap().rsplit(' ').next().unwrap().into();
+        let samples = lines.filter_map(|sample| sample.split_once('{'));
+        let labels = samples.flat_map(|(_, rest)| rest.split("\","));
+        let labels = labels.map(|label| label.split('=').next().unwrap());
+        // Every histogram has `le`.
+        metric.labels.extend(labels.filter(|label| *label != "le").map(String::from));
     }
-    let text = body(node, "/metrics");
-    let types = text.lines().filter_map(|line| line.strip_prefix("# TYPE ")?.split_once(' '));
-    metrics.extend(types.map(|(name, kind)| (name.into(), kind.into())));
+}
+
+fn metrics(cluster: &Cluster, info_fields: &Names) -> BTreeMap<String, Metric> {
+    let mut metrics = BTreeMap::new();
+    for line in FIGURES.lines() {
+        let cells: Vec<&str> = line.split('|').map(str::trim).collect();
+        let [name, kind, field, _factor, help] = cells[..] else { panic!("{line}") };
+        // A node silently leaves out a metric whose field is missing.
+        assert!(info_fields.contains(field), "INFO lacks the field of the metric {name}");
+        let (kind, help, field) = (kind.into(), help.into(), Some(field));
+        let metric = Metric { kind, help, labels: Names::new(), field };
+        metrics.insert(format!("nodesync_{name}"), metric);
+    }
+    // Labels show only in samples. A quota has a sample once it is set, and elections have one at
+    // the leader.
+    let mut client = cluster.nodes[0].resp();
+    assert_eq!(ask(&mut client, "CONFIG SET maxmemory-quota 0:100mb").error(), None);
+    eventually("the quota has a sample", SOON, || {
+        body(&cluster.nodes[0], "/metrics").contains("database_quota_bytes{").then_some(())
+    });
+    for node in &cluster.nodes {
+        add_exported(&body(node, "/metrics"), &mut metrics);
+    }
     metrics
 }
 
@@ -185,13 +221,42 @@ fn status_fields(node: &Node, info_fields: &Names) -> Names {
     });
     let mut paths = Names::new();
     add_paths(&status, "", &mut paths);
-    // These have their rows as fields of INFO.
+    // These are listed as fields of INFO.
     paths.retain(|path| !path.strip_prefix("tiering.").is_some_and(|it| info_fields.contains(it)));
     paths
 }
 
+fn add_metrics(page: &mut Markdown, metrics: &BTreeMap<String, Metric>) {
+    page.heading("Figures");
+    page.paragraph(
+        "`/metrics` exports these figures of the asked node for Prometheus. Labels stand in \
+         braces. The third column names the field of `INFO` that has the same figure. That field \
+         may count milliseconds or microseconds where the metric counts seconds.",
+    );
+    let rows = metrics.iter().map(|(name, metric)| {
+        let labels = Vec::from_iter(metric.labels.iter().map(String::as_str)).join(",");
+        let name = if labels.is_empty() { name.clone() } else { format!("{name}{{{labels}}}") };
+        [format!("`{name}`"), metric.kind.clone(), listed(metric.field), metric.help.clone()]
+    });
+    page.table(["metric", "type", "field of `INFO`", "meaning"], rows);
+}
+
+fn add_conditions(page: &mut Markdown) {
+    page.heading("Conditions");
+    page.paragraph(
+        "A condition is a problem that `nodesync status`, the live page and the metric \
+         `nodesync_condition` report. [Troubleshooting](troubleshooting.md#conditions) explains \
+         the severities, and what to do.",
+    );
+    let rows = ConditionKind::ALL.iter().map(|kind| {
+        let (meaning, _) = documented_row(CONDITIONS, kind.as_str());
+        [listed([kind.as_str()]), kind.severity().as_str().into(), meaning]
+    });
+    page.table(["kind", "severity", "meaning"], rows);
+}
+
 #[test]
-fn each_figure_has_one_row() {
+fn the_generated_page_of_metrics_is_up_to_date() {
     let _shared = shared();
     let mut cluster = Cluster::start(2, &["--feed-memory", "1mb"]);
     let _replicas = [0, 1].map(|at| {
@@ -203,26 +268,31 @@ fn each_figure_has_one_row() {
         replica
     });
     let info = info_fields(&cluster);
-    let metrics = metrics(&cluster.nodes[0], &info);
+    let metrics = metrics(&cluster, &info);
     cluster.nodes[1].kill();
     let status = status_fields(&cluster.nodes[0], &info);
 
-    let page = Page::read(PAGE);
-    let mut wrong = differences(&page, "field of `INFO`", &info);
-    wrong.extend(differences(&page, "metric", &metrics.keys().cloned().collect()));
-    wrong.extend(differences(&page, "field of JSON", &status));
-    for Row { line, cells } in page.rows("metric") {
-        if let Some(kind) = metrics.get(cells[0].trim_matches('`')).filter(|it| **it != cells[1]) {
-            wrong.push(format!("{PAGE}:{line}: {} is a {kind}", cells[0]));
-        }
-    }
-    assert_none("the figures are wrong", &wrong);
-}
+    let mut page = Markdown::new("Metrics and conditions");
+    page.paragraph("[Monitoring](../guides/monitoring.md) shows how to watch a cluster.");
+    add_metrics(&mut page, &metrics);
+    add_conditions(&mut page);
+    let has_metric = |field: &str| metrics.values().any(|metric| metric.field == Some(field));
+    page.heading("Other fields");
+    page.paragraph(&format!(
+        "[`INFO`](info.md) also has the following fields. Capitals stand for a name or a number, \
+         and some fields appear only where they apply: {}.",
+        listed(info.iter().filter(|field| !has_metric(field)))
+    ));
+    page.paragraph(&format!(
+        "[`/api/status`](info.md#the-status-as-json) has these fields: {}.",
+        listed(&status)
+    ));
+    page.assert_is_in("docs/reference/metrics.md");
 
-#[test]
-fn each_condition_has_one_row() {
-    let kinds = ConditionKind::ALL.iter().map(|kind| kind.as_str().into()).collect();
-    assert_none("the conditions are wrong", &differences(&Page::read(PAGE), "kind", &kinds));
+    let rows = Page::read("docs/reference/info.md").rows("field");
+    let explained = rows.iter().flat_map(|row| quoted(&row.cells[0]));
+    let unknown = explained.filter(|field| !info.contains(*field)).map(String::from);
+    assert_none("docs/reference/info.md: INFO has no such field", &Vec::from_iter(unknown));
 }
 
 #[test]
@@ -237,7 +307,7 @@ fn each_event_has_one_row() {
     let stream = include_str!("../../src/node/web/events.rs").split("\"event: ").skip(1);
     events.extend(stream.map(|rest| rest.split('\\').next().unwrap().into()));
 
-    let page = Page::read(PAGE);
+    let page = Page::read("docs/reference/events.md");
     assert_none("the events are wrong", &differences(&page, "event", &events));
     // The text above the tables has the field that nearly all events share.
     fields.remove("term");
