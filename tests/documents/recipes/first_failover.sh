@@ -1,14 +1,38 @@
 # shellcheck shell=bash
-# The README's session with its replies, and its Python program.
+# The README's demonstration: three nodes by hand, a write by netcat, a killed leader, and the benchmark.
 # shellcheck source=tests/documents/recipes/common.sh
 source "$RECIPES/common.sh"
-needs redis-cli
 
+# The test's program stands for both builds.
+mkdir -p target/quick
+ln -s "$PROGRAM" target/quick/nodesync
+# cargo run --release -- ARGUMENT...
+cargo() { nodesync "${@:4}"; }
+
+# nc -w SECONDS HOST PORT: sends a line and prints the reply. Unlike netcat, it waits long enough for a busy machine.
+nc() (
+    exec 3<>"/dev/tcp/$3/$4"
+    cat >&3
+    head -n 1 <&3
+)
+
+# in_terminals source FILE: runs each line in the background.
+in_terminals() {
+    local line
+    while read -r line; do eval "$line &"; done <"$2"
+}
+
+# The reader has run the script before, so the nodes find its data directories.
 up 1
-eventually prints 5002 nodesync cli LEADER
-session recipe README '$ PATH='
-healthy 3
+kill $!
+wait $!
 
-needs_redis_py
-prints '^1$' python recipe README 'import redis'
-has invoice 1
+in_terminals recipe README 'target/quick/nodesync 5000'
+healthy 3
+eventually prints 5002 nodesync cli LEADER
+session recipe README '$ echo'
+nodesync cluster stop all
+
+recipe README 'cargo run --release' >bench.txt
+prints '^Eventual consistency average latency: ' cat bench.txt
+prints '^Strong consistency average latency: ' cat bench.txt
