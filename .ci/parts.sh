@@ -35,7 +35,7 @@ report() {
     if ((${#finds[@]} > 0)); then
         echo "These steps have failed. Their output above has the seed or the input of each find:"
         printf '    %s\n' "${finds[@]}"
-        echo "CONTRIBUTING.md says where a find becomes a fixed test."
+        echo "docs/internals/testing.md says where a find becomes a fixed test."
         exit 1
     fi
     echo "No find in $SECONDS s: ${parts[*]}"
