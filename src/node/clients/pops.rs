@@ -27,7 +27,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::task::Waker;
 
-use crossbeam_channel::{Receiver, Select, bounded};
+use crossbeam_channel::{Receiver, bounded};
 use nodesync_base::clock::{Clock, Now};
 use nodesync_base::types::{Key, NodeId, UnixTime};
 use nodesync_commands::GroupConsumer;
@@ -39,6 +39,7 @@ use nodesync_store::{Store, Writer};
 use parking_lot::Mutex;
 
 use super::registry::ConnectedClient;
+use crate::threading::receiver::SleepingReceiver;
 use crate::threading::waker::waker;
 
 /// The clients of a node that are blocked on keys.
@@ -112,16 +113,10 @@ impl BlockedClients {
 
     /// Sleeps until there may be work, at most until `deadline`. Only the pop thread calls this.
     pub fn sleep(&self, deadline: Option<Now>) {
-        // `recv` spins and yields before it sleeps, but the next work is far off. A `Select` does
-        // not.
-        let mut select = Select::new();
-        select.recv(&self.news);
-        let selected = match deadline {
-            Some(at) => select.select_deadline(self.clock.instant(at)).ok(),
-            None => Some(select.select()),
-        };
-        if let Some(wake_up) = selected {
-            let _ = wake_up.recv(&self.news);
+        let mut news = SleepingReceiver::new(&self.news);
+        match deadline {
+            Some(at) => _ = news.recv_deadline(self.clock.instant(at)),
+            None => _ = news.recv(),
         }
     }
 

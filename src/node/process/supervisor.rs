@@ -14,8 +14,10 @@ use std::sync::Arc;
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
-use crossbeam_channel::{Receiver, Select, Sender, bounded};
+use crossbeam_channel::{Receiver, RecvTimeoutError, Sender, bounded};
 use nodesync_base::platform::sockets::abstract_address;
+
+use crate::threading::receiver::SleepingReceiver;
 
 /// The longest time that a thread waits for a manager that does not read.
 const SEND_TIMEOUT: Duration = Duration::from_millis(100);
@@ -134,11 +136,8 @@ impl Watchdog<'_> {
     /// Calls `check` before each sign of life. `check` should block if another part of the node
     /// hangs, so that the signs stop then too.
     pub fn next<T>(&mut self, work: &Receiver<T>, check: impl Fn()) -> Option<T> {
-        // `recv` spins and yields before it sleeps, but the next entry comes only after a sync:
-        // that took a fifth of the apply thread's time. A `Select` sleeps at once.
-        let mut select = Select::new();
-        select.recv(work);
-        let Some(interval) = self.interval else { return select.select().recv(work).ok() };
+        let mut work = SleepingReceiver::new(work);
+        let Some(interval) = self.interval else { return work.recv().ok() };
         loop {
             let now = Instant::now();
             if now >= self.due {
@@ -146,8 +145,9 @@ impl Watchdog<'_> {
                 self.supervisor.feed();
                 self.due = now + interval;
             }
-            if let Ok(ready) = select.select_deadline(self.due) {
-                return ready.recv(work).ok();
+            match work.recv_deadline(self.due) {
+                Err(RecvTimeoutError::Timeout) => {}
+                received => return received.ok(),
             }
         }
     }

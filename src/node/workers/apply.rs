@@ -15,7 +15,7 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
-use crossbeam_channel::{Receiver, Select};
+use crossbeam_channel::Receiver;
 use nodesync_base::types::{Entry, Evictable, Index, Level, Members, NodeId, Rejected, RequestId};
 use nodesync_groups::GroupInput;
 use nodesync_protocol::setting;
@@ -41,6 +41,7 @@ use crate::server_commands::users::UserChange;
 use crate::state::pubsub;
 use crate::state::queues::{ApplyJob, SnapshotHold, SnapshotWork};
 use crate::state::shared::Shared;
+use crate::threading::receiver::SleepingReceiver;
 use crate::threading::stop::Fatal;
 
 /// The store is measured at the latest after entries of `maxmemory` divided by this. With tiering
@@ -197,9 +198,7 @@ impl<'a> Applier<'a> {
         while !self.failed
             && let Some(next_turn) = self.defrag.tend(&mut self.writer, &self.snapshots)
         {
-            let mut select = Select::new();
-            select.recv(jobs);
-            if select.ready_deadline(next_turn).is_ok() {
+            if SleepingReceiver::new(jobs).is_ready_by(next_turn) {
                 return;
             }
         }

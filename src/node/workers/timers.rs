@@ -6,10 +6,11 @@
 
 use std::time::Instant;
 
-use crossbeam_channel::{Receiver, RecvTimeoutError, Select, Sender};
+use crossbeam_channel::{Receiver, RecvTimeoutError, Sender};
 use nodesync_raft::replica::{Alarm, Input};
 
 use crate::state::shared::Shared;
+use crate::threading::receiver::SleepingReceiver;
 
 /// Raises the heartbeat alarm until the node ends, each time with a reading of the wall clock.
 /// After each heartbeat, its start time in `beats` starts a round of the thread `housekeeping`.
@@ -35,15 +36,13 @@ fn sleep_until(deadline: Instant, notes: &Receiver<()>) {
 
 /// Raises `alarm` until the node ends. A note in `sooner` says that its deadline is now earlier.
 pub fn run(shared: &Shared, alarm: Alarm, sooner: &Receiver<()>) {
-    // `recv_deadline` spins and yields before it sleeps. A `Select` does not.
-    let mut select = Select::new();
-    select.recv(sooner);
+    let mut sooner = SleepingReceiver::new(sooner);
     while !shared.stop.is_set() {
-        match select.select_deadline(shared.core.watch(alarm)).map(|note| note.recv(sooner)) {
+        match sooner.recv_deadline(shared.core.watch(alarm)) {
             // The deadline has changed: read it again.
-            Ok(Ok(())) => {}
-            Ok(Err(_disconnected)) => return,
-            Err(_timeout) => shared.core.step([Input::Alarm(alarm)]),
+            Ok(()) => {}
+            Err(RecvTimeoutError::Disconnected) => return,
+            Err(RecvTimeoutError::Timeout) => shared.core.step([Input::Alarm(alarm)]),
         }
     }
 }

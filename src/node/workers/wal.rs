@@ -21,7 +21,7 @@
 
 use std::time::{Duration, Instant};
 
-use crossbeam_channel::{Receiver, Select, Sender};
+use crossbeam_channel::{Receiver, Sender};
 use nodesync_base::types::{Entry, Index};
 use nodesync_raft::replica::{Envelope, Input, JobNo, WalRecord};
 use nodesync_raft::wal::WalError;
@@ -29,6 +29,7 @@ use nodesync_raft::wal::WalError;
 use crate::process::files::FileWal;
 use crate::state::queues::{ApplyJob, SnapshotWork, WalWork};
 use crate::state::shared::Shared;
+use crate::threading::receiver::SleepingReceiver;
 use crate::threading::stop::Fatal;
 
 /// From this many bytes on, gathered records are synced before more are taken.
@@ -54,10 +55,8 @@ pub fn run(shared: &Shared, mut log: FileWal, work: &Receiver<WalWork>) {
     let mut barriers: Vec<Sender<()>> = Vec::new();
     let mut was_low = false;
     let mut recorded_at = Instant::now();
-    // `recv` spins and yields before it sleeps, but the next job is far off. A `Select` does not.
-    let mut select = Select::new();
-    select.recv(work);
-    while let Ok(first) = select.select().recv(work) {
+    let mut jobs = SleepingReceiver::new(work);
+    while let Ok(first) = jobs.recv() {
         let (mut is_stopping, mut checks_space) = (false, false);
         let mut last_job: JobNo = 0;
         let mut entries: Option<(Index, Index)> = None;
