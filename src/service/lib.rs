@@ -84,7 +84,8 @@ pub use background::evictor::Evictor;
 pub use background::sweeper::{BackgroundStep, SWEEP_TIMEOUT, Sweeper};
 pub use batching::LONG_BATCH_BYTES;
 pub use batching::coalescer::{
-    Coalescer, LoopClient, OverdueRequests, RequestTag, Requester, SharedAnswer, SharedInbox,
+    Coalescer, LoopClient, LoopTask, OverdueRequests, RequestTag, Requester, SharedAnswer,
+    SharedInbox,
 };
 pub use batching::commit_delay::{CommitDelay, DELAY_MAX, DelayClass, SIBLINGS_MIN};
 pub use batching::gathering::Gathering;

@@ -38,7 +38,8 @@ use nodesync_base::values::cold;
 use nodesync_client::tls::Wire;
 use nodesync_protocol::READ_BYTES;
 use nodesync_service::{
-    Answer, ClientAnswer, Gathering, InFlight, Inbox, LoopClient, Next, RequestTag, SharedAnswer,
+    Answer, ClientAnswer, Gathering, InFlight, Inbox, LoopClient, LoopTask, Next, RequestTag,
+    SharedAnswer,
 };
 use slab::Slab;
 
@@ -186,15 +187,12 @@ impl ServingLoop<'_> {
 
     /// The longest time to sleep.
     fn timeout(&self) -> Option<Duration> {
-        // Read both under one lock: if another loop ended the commit delay in between, this loop
-        // would not learn of the request's deadline.
-        let coalescer = self.shared.coalescer.lock();
-        let (is_due, deadline) = (coalescer.is_due(self.turn.now), coalescer.deadline(self.number));
-        drop(coalescer);
-        // Check `may_sleep` last: it tells other threads that the loop sleeps.
-        if is_due || !self.ready.is_empty() || !self.mailbox.may_sleep() {
-            return Some(Duration::ZERO);
-        }
+        let task = self.shared.coalescer.lock().next_for(self.number, self.turn.now);
+        let deadline = match task {
+            // Check `may_sleep` last: it tells other threads that the loop sleeps.
+            LoopTask::Sleep(until) if self.ready.is_empty() && self.mailbox.may_sleep() => until,
+            _ => return Some(Duration::ZERO),
+        };
         let deadline = deadline.map(|at| self.shared.clock.instant(at));
         let next = deadline.into_iter().chain(self.watched.check_at()).min()?;
         // epoll_wait takes whole milliseconds and rounds down. Without one more, the loop would

@@ -379,7 +379,7 @@ impl Core {
 
     /// Passes all of `requests` to the shell in one turn. The answers go to their inboxes, some of
     /// them before this returns.
-    pub fn ask(&self, requests: Vec<(Request, ReplyTo)>) -> Vec<RequestHandle> {
+    pub fn ask(&self, requests: Vec<(Request, ReplyTo)>) -> RequestHandles {
         self.turn(|shell, now| ask_all(shell, now, requests))
     }
 
@@ -820,6 +820,9 @@ impl Core {
     }
 }
 
-fn ask_all(shell: &mut Shell, now: Now, requests: Vec<(Request, ReplyTo)>) -> Vec<RequestHandle> {
+/// The handles of one turn's requests. A turn has few, so they need no allocation.
+type RequestHandles = SmallVec<RequestHandle, 4>;
+
+fn ask_all(shell: &mut Shell, now: Now, requests: Vec<(Request, ReplyTo)>) -> RequestHandles {
     requests.into_iter().map(|(request, reply_to)| shell.ask(now, request, reply_to)).collect()
 }

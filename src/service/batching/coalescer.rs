@@ -498,10 +498,10 @@ impl Coalescer {
 
     /// Submits the coalesced requests that are due. `ask` passes the requests to the shell in one
     /// turn, and returns their handles in the same order.
-    pub fn ask(
+    pub fn ask<Handles: AsRef<[RequestHandle]>>(
         &mut self,
         now: Now,
-        ask: impl FnOnce(Vec<(Request, ReplyTo)>) -> Vec<RequestHandle>,
+        ask: impl FnOnce(Vec<(Request, ReplyTo)>) -> Handles,
     ) {
         if !self.is_due(now) {
             return;
@@ -541,8 +541,8 @@ impl Coalescer {
         // Answers may be in the inboxes before `ask` returns. None is lost: a loop needs the
         // coalescer to take an answer, and by then the coalescer knows the tickets.
         let handles = ask(requests);
-        debug_assert_eq!(handles.len(), sent.len());
-        for (handle, (waiting, has_boundaries)) in handles.into_iter().zip(sent) {
+        debug_assert_eq!(handles.as_ref().len(), sent.len());
+        for (&handle, (waiting, has_boundaries)) in handles.as_ref().iter().zip(sent) {
             let waiting = waiting(handle);
             if let RequestHandle::Write(id) = handle {
                 self.note_parts(id.seq, &waiting.requesters, has_boundaries);
@@ -613,8 +613,13 @@ impl Coalescer {
         self.waiting.get(self.timed.front()?)
     }
 
-    /// The time until which a loop may sleep: then a request is overdue, or the delay of one of its
-    /// own requests ends. Check [`is_due`](Self::is_due) along with it.
+    /// Tells a loop whether to submit or to sleep. One call answers both: if another loop ended the
+    /// commit delay between two calls, this loop would not learn of the request's time-out.
+    pub fn next_for(&self, io_loop: usize, now: Now) -> LoopTask {
+        if self.is_due(now) { LoopTask::Submit } else { LoopTask::Sleep(self.deadline(io_loop)) }
+    }
+
+    /// The time at which a request is overdue, or the delay of one of the loop's requests ends.
     pub fn deadline(&self, io_loop: usize) -> Option<Now> {
         let has_share = |requesters: &[Requester]| !of_loop(requesters, io_loop).is_empty();
         let delayed = self.coalesced.iter().filter(|request| has_share(&request.requesters));
@@ -629,6 +634,15 @@ impl Coalescer {
             self.spare.push(requesters);
         }
     }
+}
+
+/// What the coalescer needs next from an event loop.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum LoopTask {
+    /// Requests are due for [`Coalescer::ask`].
+    Submit,
+    /// The loop may sleep, until this time if there is one.
+    Sleep(Option<Now>),
 }
 
 /// The inbox for the answer to these requesters.

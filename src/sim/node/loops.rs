@@ -116,7 +116,7 @@ impl Node<'_> {
                     }
                     shell.ask(now, request, reply_to)
                 };
-                requests.into_iter().map(ask).collect()
+                requests.into_iter().map(ask).collect::<Vec<_>>()
             });
         });
         if unconfirmed {

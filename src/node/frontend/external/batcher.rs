@@ -12,7 +12,7 @@ use std::task::Waker;
 use std::time::Instant;
 
 use nodesync_service::{
-    Answer, Gathering, Inbox, LoopClient, Request, Requester, SharedAnswer, Ticket,
+    Answer, Gathering, Inbox, LoopClient, LoopTask, Request, Requester, SharedAnswer, Ticket,
 };
 use slab::Slab;
 
@@ -124,21 +124,22 @@ impl ExternalBatcher {
             self.take_mail();
             let Shared { coalescer, core, .. } = &*self.shared;
             core.cancel_overdue(coalescer, now);
-            let (is_due, clients, deadline) = {
-                let coalescer = coalescer.lock();
-                (coalescer.is_due(now), coalescer.gathered(), coalescer.deadline(self.io_loop))
-            };
-            if is_due {
-                // The first request wakes this task. An event loop would read from all other ready
-                // clients before it submits, so let their tasks run first.
-                let is_first_look = !mem::replace(&mut self.has_yielded, true);
-                if is_first_look || self.gathering.goes_on(clients) {
-                    return BatcherNext::Yield;
+            let task = coalescer.lock().next_for(self.io_loop, now);
+            match task {
+                LoopTask::Submit => {
+                    // The first request wakes this task. An event loop would read from all other
+                    // ready clients before it submits, so let their tasks run first.
+                    let is_first_look = !mem::replace(&mut self.has_yielded, true);
+                    if is_first_look || self.gathering.goes_on(coalescer.lock().gathered()) {
+                        return BatcherNext::Yield;
+                    }
+                    self.has_yielded = false;
+                    core.ask_coalesced(coalescer);
                 }
-                self.has_yielded = false;
-                core.ask_coalesced(coalescer);
-            } else if self.mailbox.may_sleep() {
-                return BatcherNext::Wait(deadline.map(|at| self.shared.clock.instant(at)));
+                LoopTask::Sleep(until) if self.mailbox.may_sleep() => {
+                    return BatcherNext::Wait(until.map(|at| self.shared.clock.instant(at)));
+                }
+                LoopTask::Sleep(_) => {}
             }
         }
     }

@@ -22,7 +22,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use nodesync_base::values::cold;
-use nodesync_service::{ClientAnswer, LoopClient, Next, Request, Requester};
+use nodesync_service::{ClientAnswer, LoopClient, LoopTask, Next, Request, Requester};
 use parking_lot::MutexGuard;
 
 use super::LONG_WAIT;
@@ -52,16 +52,15 @@ pub fn run(shared: &Shared) {
         }
         let now = clock.now();
         core.cancel_overdue(coalescer, now);
-        let (is_due, deadline) = {
-            let coalescer = coalescer.lock();
-            (coalescer.is_due(now), coalescer.deadline(replies.io_loop))
-        };
-        if is_due {
-            core.ask_coalesced(coalescer);
-        } else {
-            // A thread that submits its own write wakes nobody. That write cannot time out sooner.
-            let deadline = deadline.unwrap_or(now + shared.config.request_timeout);
-            replies.mailbox.sleep(Some(clock.instant(deadline)));
+        let task = coalescer.lock().next_for(replies.io_loop, now);
+        match task {
+            LoopTask::Submit => core.ask_coalesced(coalescer),
+            LoopTask::Sleep(until) => {
+                // A thread that submits its own write wakes nobody. That write cannot time out
+                // sooner than this.
+                let until = until.unwrap_or(now + shared.config.request_timeout);
+                replies.mailbox.sleep(Some(clock.instant(until)));
+            }
         }
     }
 }
