@@ -101,6 +101,30 @@ fn strong_commands_of_an_eventual_session_see_its_own_writes() {
 }
 
 #[test]
+fn writes_of_a_strong_session_see_its_single_eventual_writes() {
+    const SCRIPT: &str = "return redis.call('incr', KEYS[1])";
+    let _shared = shared();
+    let cluster = Cluster::start(3, &[]);
+    cluster.wait_until_ready();
+    let increments: [&[&[&str]]; 4] = [
+        &[&["INCR", "n"]],
+        &[&["INCR", "other"], &["GET", "other"], &["INCR", "n"]],
+        &[&["EVAL", SCRIPT, "1", "n"]],
+        &[&["MULTI"], &["INCR", "n"], &["EXEC"]],
+    ];
+    for node in &cluster.nodes {
+        let mut client = node.resp();
+        for (round, increment) in increments.iter().cycle().take(40).enumerate() {
+            let value = (100 * round).to_string();
+            let mut pipeline = vec![vec!["WITH", "eventual", "SET", "n", &value]];
+            pipeline.extend(increment.iter().map(|words| words.to_vec()));
+            client.pipeline(&pipeline).unwrap();
+            assert_eq!(client.get("n"), Some((100 * round + 1).to_string()), "{increment:?}");
+        }
+    }
+}
+
+#[test]
 fn a_last_survivor_goes_on_and_all_agree_when_the_others_return() {
     let _shared = shared();
     let mut cluster = Cluster::start(3, &[]);

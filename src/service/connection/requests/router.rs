@@ -15,14 +15,14 @@
 //!
 //! Several runs that need a majority may be in flight together. Any other run waits for those
 //! before it. So each command of a pipeline takes effect after the earlier ones, in any mix of
-//! modes.
+//! modes. But a strong run of nothing but reads sees a stamped write only once the log has it.
 
 use nodesync_base::types::groups::key_slot;
 use nodesync_base::types::{Consistency, Database};
 use nodesync_commands::{Command, InDatabase, Scope};
 
 use crate::connection::Connection;
-use crate::connection::runs::run::{Route, stays_out_of_log};
+use crate::connection::runs::run::{Route, Run, stays_out_of_log};
 
 /// Blind writes count as alternating with other commands if at most this many lie between them.
 const ALTERNATION_GAP_MAX: u64 = 256;
@@ -38,8 +38,7 @@ pub(super) struct RouteChoice {
 }
 
 impl Connection {
-    /// Chooses the route of a command, and rewrites the command if that route requires it. The
-    /// choice affects only the cost: on every route, a command sees the effects of earlier ones.
+    /// Chooses the route of a command, and rewrites the command if that route requires it.
     ///
     /// `len` is the length of its request, and `mode` the consistency of a WITH prefix.
     #[inline(always)]
@@ -100,6 +99,13 @@ impl Connection {
     pub(super) fn may_piggyback(&self, len: usize) -> bool {
         self.state.overlaps_runs()
             && self.runs.may_follow_write(Route::through_log(&self.state), len)
+    }
+
+    /// True if the node's *undrained* eventual writes, which are not in the log yet, must precede
+    /// the run's commands there. A strong write needs that too after the client's own eventual
+    /// write, or it would change the older value and then win over that write.
+    pub(crate) fn sees_undrained(&self, run: &Run) -> bool {
+        run.is_eventual() || self.has_stamped
     }
 
     /// Adapts an eventual command so that, in the log, it sees this node's stamped writes that are

@@ -61,12 +61,13 @@ impl Connection {
         let follows_message = self.runs.iter().take(at).any(|run| run.next_publication().is_some());
         self.runs.jobs += 1;
         let caller = Caller::new(&self.state, self.runs.jobs);
+        let sees_undrained = self.sees_undrained(self.runs.at(at));
         let run = self.runs.at_mut(at);
         if run.steps().is_empty() && (run.has_scripts() || run.unanswered().is_empty()) {
             return None;
         }
         let own_message = run.next_publication().filter(|at| *at < run.unanswered_shapes().len());
-        let job = Job::new(run.take_steps(), run.consistency(), caller);
+        let job = Job::new(run.take_steps(), run.consistency(sees_undrained), caller);
         Some(Job {
             is_transaction: run.scripts.watched.is_some(),
             watched: run.scripts.watched.clone().unwrap_or_default(),

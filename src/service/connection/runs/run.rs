@@ -265,7 +265,7 @@ impl Run {
             && self.transactions.front().is_some_and(|exec| exec.is_local && exec.pending.is_none())
     }
 
-    /// True if the node's undrained eventual writes must precede the commands in the log.
+    /// True if the run has eventual commands that go through the log.
     pub(crate) fn is_eventual(&self) -> bool {
         self.route == Route::Update || !self.piggybacked.routes.is_empty()
     }

@@ -161,8 +161,8 @@ impl PollWait {
             return None;
         }
         Command::decode(&mut Reader::new(batch)).ok()?.as_poll()?;
-        // An eventual client's write takes the undrained writes to its keys along into the log.
-        let has_undrained = conn.run().is_eventual() && !view.undrained(batch).0.is_empty();
+        // Only a write takes the undrained eventual writes to its keys along into the log.
+        let has_undrained = conn.sees_undrained(conn.run()) && !view.undrained(batch).0.is_empty();
         let wait = || Box::new(PollWait { batch: batch.clone(), probe: Probe::new(false, true) });
         (!has_undrained).then(wait)
     }

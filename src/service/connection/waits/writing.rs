@@ -37,7 +37,7 @@ impl WriteWait {
         view: &impl NodeView,
         commands: Bytes,
     ) -> (WriteWait, Option<Next>) {
-        let eventual = conn.run().is_eventual();
+        let sees_undrained = conn.sees_undrained(conn.run());
         view.count(RunKind::Write);
         // Track the keys before the run enters the log, or a change right after its reads would be
         // missed.
@@ -48,7 +48,8 @@ impl WriteWait {
         {
             return (WriteWait::Whole(None), conn.fail_run(view, refusal.into()));
         }
-        let commands = if eventual { with_undrained(conn, view, commands) } else { Ok(commands) };
+        let commands =
+            if sees_undrained { with_undrained(conn, view, commands) } else { Ok(commands) };
         let commands = match commands {
             Ok(commands) => commands,
             Err(unserved) => {
@@ -207,8 +208,8 @@ pub(crate) fn count_out_of_memory(view: &impl NodeView, outcomes: &[Outcome]) {
     }
 }
 
-/// Puts the undrained eventual writes to the same keys in front of an eventual client's commands.
-/// The commands then see in the log all that the client has seen on this node.
+/// Puts the undrained eventual writes to the same keys in front of a client's commands. The
+/// commands then see in the log all that the client has seen on this node.
 ///
 /// # Errors
 /// The request cannot be made now, and is certainly not done.
