@@ -16,7 +16,7 @@ source "$root/benches/programs.sh"
 if [ -z "${NODESYNC:-}" ]; then
     target=${CARGO_TARGET_DIR:-$root/target}/counts
     cargo build --release --manifest-path "$root/Cargo.toml" --target-dir "$target" --no-default-features \
-        --features server
+        --features server --bin nodesync
     NODESYNC=$target/release/nodesync
 fi
 

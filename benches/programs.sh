@@ -31,7 +31,7 @@ build_commit() {
         source=$(mktemp -d) status=0
         git -C "$root" archive "$commit" | tar -x -C "$source" &&
             CARGO_TARGET_DIR=$source/target cargo build --release --manifest-path "$source/Cargo.toml" \
-                ${2:+--no-default-features --features "$2"} &&
+                --bin nodesync ${2:+--no-default-features --features "$2"} &&
             install -D "$source/target/release/nodesync" "$program" || status=$?
         rm -rf "$source"
         ((status == 0)) || return "$status"
