@@ -2,24 +2,24 @@
 # Measures every figure that README.md and docs/reference/performance.md show, in one run, and writes them between
 # the marks <!-- NAME --> and <!-- /NAME --> of both documents. Draws docs/charts/ as well.
 #
-#   benches/publish.sh              on a machine with nothing else to do: about 80 minutes after the build
+#   benches/publish.sh              on a machine with nothing else to do: allow an hour after the build
 #   benches/publish.sh --quick      shows that everything runs; leaves the documents alone
 #   benches/publish.sh --resume     measures the tables that the last whole run lacks, and writes all
 #   benches/publish.sh --write      writes the results of the last whole run again, without measuring
 #   benches/publish.sh [--quick] NAME ...
-#                                   prints these tables alone, and leaves the documents as they are;
+#                                   prints these tables alone, and leaves the documents as they are; the names are
+#                                   those of `tables` and `further_tables` below;
 #                                   `costs` and `threads` must follow `rivals`, `profile` follows `applications`
 #
 # If a table fails, the others are still measured, but both documents stay as they were. The results are in
 # target/publish. NODESYNC, RIVALS_BENCH and FRONTS_BENCH name programs that are built already (benches/programs.sh).
 # FRONTS_BENCH contains a node, so it must be built from the same source and with the same profile as NODESYNC.
 #
-# Needs the BullMQ of `.ci/install --libraries`, redis-server, redis-cli, redis-benchmark, etcd, openssl and python3:
+# Needs the BullMQ and the Valkey of `.ci/install --libraries`, Redis, etcd, openssl and python3:
 # apt-get install redis-server redis-tools etcd-server openssl python3. RIVAL_SERVERS: see benches/rivals.sh.
 # JSON_SERVER is a program that starts a Redis with the JSON module, such as a script around redis-server --loadmodule.
-# SERIES_SERVER does so for time series. SEARCH_SERVER and PYTHON: see benches/search.sh. If none of these three servers
-# is named, a whole run leaves their tables and their date as they are. The tables amplification and latency need
-# valkey-server and valkey-benchmark of Valkey 9, and 10 GB of memory.
+# SERIES_SERVER does so for time series. SEARCH_SERVER and PYTHON: see benches/search.sh. The tables amplification and
+# latency need 10 GB of memory.
 set -euo pipefail
 
 root=$(cd "$(dirname "${BASH_SOURCE[0]}")/.." && pwd)
@@ -29,9 +29,10 @@ source benches/programs.sh
 python=${PYTHON:-python3}
 out=$root/target/publish
 quick='' write='' resume='' some=''
-tables=(rivals costs threads fronts zones applications profile amplification groups transactions modes failures streams
-    tls collections memory ranges data latency tiering)
-module_tables=(json documents search series)
+tables=(rivals fronts zones applications transactions modes failures data tiering)
+further_tables=(costs threads profile amplification groups streams tls collections memory ranges latency json documents
+    search series)
+PATH=$PATH:$root/target/valkey-server/bin
 usage() { sed -n '2,/^set/{/^#/s/^# \{0,1\}//p}' benches/publish.sh && exit 2; }
 case ${1:-} in
     --quick) quick=1 out+=-quick && shift ;;
@@ -39,22 +40,18 @@ case ${1:-} in
     --write) write=1 && shift ;;
 esac
 for name in "$@"; do
-    [[ -z $write$resume && " ${tables[*]} ${module_tables[*]} " == *" $name "* ]] || usage
+    [[ -z $write$resume && " ${tables[*]} ${further_tables[*]} " == *" $name "* ]] || usage
 done
 if [ $# -gt 0 ]; then
     some=1 out+=-some tables=("$@")
-elif [ -n "${JSON_SERVER:-}${SEARCH_SERVER:-}${SERIES_SERVER:-}" ]; then
-    tables+=("${module_tables[@]}")
-else
-    echo "publish: NOT MEASURED, as no Redis with modules is named: ${module_tables[*]}" >&2
 fi
 die() {
     echo "publish: $1" >&2
     exit 1
 }
 
-marks=(README.md:headline docs/reference/performance.md:{measured,modules})
-marks+=("${tables[@]/#/docs/reference/performance.md:}")
+marks=(README.md:headline docs/reference/performance.md:measured)
+[ -n "$some" ] || marks+=("${tables[@]/#/docs/reference/performance.md:}")
 for mark in "${marks[@]}"; do
     [ "$(grep -cE "^<!-- /?${mark#*:} -->$" "${mark%:*}")" = 2 ] || die "${mark%:*} has not both marks of ${mark#*:}"
 done
@@ -66,7 +63,9 @@ declare -A left_out=(
     [transactions]='transfer script, 1'
     [memory]='of 100 '
     [series]='constant|series of 1 |std.p|twa'
-    [tiering]='without tiering'
+    [applications]='PX|MSET|LRANGE|HGETALL|GET, 1 KB|100,000 keys'
+    [fronts]='context switches'
+    [tiering]='without tiering|tiering has|disk reads'
     [search]='EF_RUNTIME|longest wait|10 % match|the restart|until idle|key is served|HNSW: memory|build of the index|of a vector|tags and number'
     [ranges]='reversed'
     [modes]='p99'
@@ -136,7 +135,7 @@ measure() {
             ;;
         ranges) part "$1" benches/ranges.sh ${quick:+50000 3} ;;
         memory) part "$1" benches/limits.sh collections ;;
-        data) part "$1" benches/limits.sh growth stream connections idle ;;
+        data) part "$1" benches/limits.sh growth connections idle ;;
         amplification) part "$1" "$python" -B benches/snapshots.py "$1" --data-mb 200 ${quick:+--data-mb 5} ;;
         latency) part "$1" "$python" -B benches/snapshots.py "$1" --seconds 40 ${quick:+--data-mb 5 --seconds 2} ;;
         tiering)
@@ -159,7 +158,7 @@ if [ -z "$write" ]; then
     if measures rivals; then programs+=(etcd); fi
     if measures json documents; then programs+=("${JSON_SERVER:-JSON_SERVER}"); fi
     if measures search; then programs+=("${SEARCH_SERVER:-SEARCH_SERVER}"); fi
-    if measures amplification latency; then programs+=(valkey-server valkey-benchmark); fi
+    if [ -z "$some" ] || measures amplification latency; then programs+=(valkey-server valkey-benchmark); fi
     if measures tls; then programs+=(openssl); fi
     if measures series; then programs+=("${SERIES_SERVER:-SERIES_SERVER}"); fi
     if measures zones; then programs+=(cc); fi
@@ -259,7 +258,6 @@ cp docs/reference/performance.md "$out/documents/docs/reference/"
 headline >"$out/headline.md"
 place README.md headline <"$out/headline.md"
 { tr '\n' ' ' <"$out/measured.md" && echo; } | fold -s -w 120 | sed 's/ *$//' | place docs/reference/performance.md measured
-if measures json; then head -n 1 "$out/measured.md" | place docs/reference/performance.md modules; fi
 for name in "${tables[@]}"; do
     # Not every script separates thousands.
     grep -Ev "${left_out[$name]:-^$}" "$out/$name.md" | sed -E ':again; s/( [0-9]+)([0-9]{3}[ ,])/\1,\2/; t again' |
