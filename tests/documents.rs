@@ -20,8 +20,6 @@ mod exits;
 mod flags;
 #[path = "documents/generated.rs"]
 mod generated;
-#[path = "common/history.rs"]
-mod history;
 #[path = "documents/links.rs"]
 mod links;
 #[path = "documents/messages.rs"]
@@ -36,6 +34,8 @@ mod page;
 mod paths;
 #[path = "documents/recipes.rs"]
 mod recipes;
+#[path = "common/released_program.rs"]
+mod released_program;
 #[path = "documents/released_recipes.rs"]
 mod released_recipes;
 #[path = "documents/settings.rs"]

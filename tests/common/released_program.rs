@@ -2,7 +2,7 @@
 //! `target/tmp/nodesync-COMMIT` keeps it. `NODESYNC_RELEASES` may name a folder that has them.
 
 #[path = "history.rs"]
-mod history;
+pub mod history;
 #[path = "other_build.rs"]
 mod other_build;
 

@@ -5,6 +5,9 @@
 //! what the page assumes and checks what it promises. Scenario and recipes name the manual's
 //! addresses and ports, which are replaced by the test's own.
 //!
+//! The guides on operating use the cluster of `three-machines.md`, which `recipes/machines.sh` sets
+//! up. Its machines are addresses on loopback, or have namespaces of their own.
+//!
 //! `released_recipes.rs` runs the manuals of the releases in the same way.
 
 use std::collections::BTreeSet;
@@ -22,6 +25,7 @@ use rustix::process::{Pid, Signal, kill_process_group};
 use crate::assert_none;
 use crate::common::{Port, binary, cache_python_modules, shared, skip};
 use crate::page::{Page, files_below, root};
+use crate::released_program;
 
 pub const SCENARIOS: &str = "tests/documents/recipes";
 
@@ -52,6 +56,9 @@ const ON_LOOPBACK: [(&str, &str); 5] = [
 const UNSHARE: [&str; 7] =
     ["unshare", "--net", "--mount", "--pid", "--fork", "--kill-child", "--mount-proc"];
 
+/// The release from which `docs/guides/upgrading.md` upgrades.
+const LAST_RELEASE: &str = "d8c64a0a";
+
 const SCENARIO_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// Commands that the manual shows.
@@ -60,6 +67,8 @@ struct Recipe {
     page: String,
     line: usize,
     text: String,
+    /// The block of text that follows the commands, if there is one.
+    output: String,
 }
 
 /// A manual, and the scenarios that run its recipes.
@@ -87,10 +96,15 @@ impl Manual {
 
     /// Runs a scenario with the test's own addresses, ports and paths.
     pub fn run_on_loopback(&self, name: &str) {
+        self.run_on_loopback_under(name, &[]);
+    }
+
+    /// Does that with `wrapper` in front of the shell.
+    fn run_on_loopback_under(&self, name: &str, wrapper: &[&str]) {
         let _shared = shared();
         let reserved = Port::take_row(NODE_PORTS + 1);
         let ports: Vec<u16> = reserved.iter().map(|port| port.number).collect();
-        run(self, name, &[], |text| {
+        run(self, name, wrapper, |text| {
             let text = with_ports(text, &ports);
             ON_LOOPBACK.iter().fold(text, |text, (from, to)| text.replace(from, to))
         });
@@ -122,16 +136,37 @@ pub fn scripts_in(folder: &Path) -> Vec<PathBuf> {
 }
 
 fn command_blocks(page: &Page) -> Vec<Recipe> {
-    let blocks = page.blocks().into_iter();
-    let blocks =
-        blocks.filter(|block| ["sh", "bash", "console", "python"].contains(&&*block.language));
-    blocks.map(|it| Recipe { page: page.name.clone(), line: it.line, text: it.text }).collect()
+    let blocks = page.blocks();
+    let mut recipes = Vec::new();
+    for (at, block) in blocks.iter().enumerate() {
+        if ["sh", "bash", "console", "python"].contains(&&*block.language) {
+            let output = blocks.get(at + 1).filter(|next| next.language == "text");
+            recipes.push(Recipe {
+                page: page.name.clone(),
+                line: block.line,
+                text: unindented(&block.text),
+                output: output.map(|next| unindented(&next.text)).unwrap_or_default(),
+            });
+        }
+    }
+    recipes
+}
+
+/// A block without the indentation that it has as a step of a list.
+fn unindented(text: &str) -> String {
+    let indentation = &text[..text.len() - text.trim_start_matches(' ').len()];
+    text.split_inclusive('\n').map(|line| line.strip_prefix(indentation).unwrap_or(line)).collect()
 }
 
 /// Finds the recipe that is `first_words`, or else the only one that begins with them.
 fn find(page: &Page, first_words: &str) -> Recipe {
     let spans = page.spans().into_iter();
-    let spans = spans.map(|(line, text)| Recipe { page: page.name.clone(), line, text });
+    let spans = spans.map(|(line, text)| Recipe {
+        page: page.name.clone(),
+        line,
+        text,
+        output: String::new(),
+    });
     let mut found: Vec<Recipe> = command_blocks(page).into_iter().chain(spans).collect();
     found.retain(|recipe| {
         // The first words may go on in the next line.
@@ -192,6 +227,8 @@ fn write_scenario(manual: &Manual, name: &str, dir: &Path, adapt: impl Fn(&str) 
             count += 1;
             let file = format!("{}:{}-{count}", recipe.page.replace('/', "-"), recipe.line);
             fs::write(dir.join(&file), adapt(&recipe.text)).unwrap();
+            // For `shows` in common.sh.
+            fs::write(dir.join(format!("{file}.output")), adapt(&recipe.output)).unwrap();
             format!("source \"$RECIPES/{file}\"")
         });
         fs::write(dir.join(file.file_name().unwrap()), adapt(&script)).unwrap();
@@ -240,6 +277,22 @@ fn run_on_loopback(name: &str) {
     Manual::at(root()).run_on_loopback(name);
 }
 
+/// Runs a scenario on machines in namespaces, where the addresses, the paths, the user and the
+/// firewall are the manual's. Without the means for that, it runs on loopback.
+fn run_on_machines(name: &str, variables: &[&str]) {
+    let manual = Manual::at(root());
+    let environment = [&["env"], variables].concat();
+    let mut probe = Command::new(UNSHARE[0]);
+    probe.args(&UNSHARE[1..]).args(["sh", "-c", "ip link add type bridge && nft add table t"]);
+    if !probe.status().is_ok_and(|status| status.success()) {
+        manual.run_on_loopback_under(name, &environment);
+        return skip("root, iproute2 and nftables");
+    }
+    let _shared = shared();
+    let wrapper = [&UNSHARE[..], &environment, &["MACHINES=namespaces"]].concat();
+    run(&manual, name, &wrapper, str::to_owned);
+}
+
 #[test]
 fn a_first_failover() {
     run_on_loopback("first_failover.sh");
@@ -286,18 +339,17 @@ fn three_machines_on_loopback() {
     run_on_loopback("three_machines.sh");
 }
 
-/// Nothing is replaced here: addresses, paths, the user and the firewall are the manual's.
 #[test]
 #[ignore = "long: .ci/release"]
 fn three_machines_in_namespaces() {
-    let _shared = shared();
-    let mut probe = Command::new(UNSHARE[0]);
-    probe.args(&UNSHARE[1..]).args(["sh", "-c", "ip link add type bridge && nft add table t"]);
-    if !probe.status().is_ok_and(|status| status.success()) {
-        return skip("root, iproute2 and nftables");
-    }
-    let wrapper = [&UNSHARE[..], &["env", "MACHINES=namespaces"]].concat();
-    run(&Manual::at(root()), "three_machines.sh", &wrapper, str::to_owned);
+    run_on_machines("three_machines.sh", &[]);
+}
+
+#[test]
+#[ignore = "long: .ci/release"]
+fn an_upgrade_and_the_ways_back() {
+    let Some(old_program) = released_program::of(LAST_RELEASE) else { return };
+    run_on_machines("upgrade.sh", &[&format!("OLD_PROGRAM={}", old_program.display())]);
 }
 
 #[test]
@@ -306,12 +358,12 @@ fn users_and_passwords() {
 }
 
 #[test]
-fn an_audit_log_and_an_acl_file() {
+fn an_audit_log() {
     run_on_loopback("access.sh");
 }
 
 #[test]
-fn the_tls_command() {
+fn renewing_certificates() {
     run_on_loopback("tls.sh");
 }
 
@@ -328,19 +380,19 @@ fn config_set() {
 #[test]
 #[ignore = "long: .ci/release"]
 fn backup_and_restore() {
-    run_on_loopback("backups.sh");
+    run_on_machines("backups.sh", &[]);
 }
 
 #[test]
 #[ignore = "long: .ci/release"]
 fn lost_directories() {
-    run_on_loopback("lost_directories.sh");
+    run_on_machines("lost_directories.sh", &[]);
 }
 
 #[test]
 #[ignore = "long: .ci/release"]
 fn membership_changes() {
-    run_on_loopback("members.sh");
+    run_on_machines("members.sh", &[]);
 }
 
 #[test]
@@ -351,18 +403,12 @@ fn groups_and_slots() {
 
 #[test]
 #[ignore = "long: .ci/release"]
-fn restore_to_two_groups() {
-    run_on_loopback("cluster_backup.sh");
-}
-
-#[test]
-#[ignore = "long: .ci/release"]
 fn export_and_import() {
     run_on_loopback("transfer.sh");
 }
 
 #[test]
-fn zones_maintenance_and_the_recovery_from_a_standby() {
+fn the_recovery_from_a_standby() {
     run_on_loopback("standby.sh");
 }
 
@@ -415,6 +461,13 @@ fn a_new_block_is_found() {
     let page = Page::new("a", "`old`\n```sh\nold one\n```\n```toml\nx\n```\n```sh\nnew\n```");
     assert_eq!(find(&page, "old").line, 1);
     assert_eq!(unknown_blocks(&page, &[find(&page, "old o")].into()), ["a:9: new"]);
+}
+
+#[test]
+fn a_step_of_a_list_has_its_commands_and_their_output() {
+    let page = Page::new("a", "1.\n   ```sh\n   a \\\n     b\n   ```\n   ```text\n   c\n   ```");
+    let recipe = find(&page, "a");
+    assert_eq!((&*recipe.text, &*recipe.output), ("a \\\n  b\n", "c\n"));
 }
 
 #[test]

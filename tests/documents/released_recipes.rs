@@ -4,12 +4,12 @@
 //! The manuals come from the history of this repository. Since 57783fee a release brings its own
 //! scenarios. For the pages on operating in earlier ones, they are in `released_recipes/COMMIT`.
 
-use crate::history;
 use crate::page::root;
 use crate::recipes::{Manual, SCENARIOS, scripts_in};
+use crate::released_program::history;
 
 /// The files beside the scenarios that these include.
-const INCLUDED: [&str; 3] = ["common.sh", "early.sh", "namespaces.sh"];
+const INCLUDED: [&str; 4] = ["common.sh", "early.sh", "machines.sh", "namespaces.sh"];
 
 /// The blocks of the early manuals that no scenario runs: page, first words and reason.
 const NOT_RUN: &[(&str, &str, &str)] =

@@ -1,25 +1,27 @@
 # shellcheck shell=bash
-# Backups in docs/guides/backups.md: making one, taking keys from it, restoring it.
-# shellcheck source=tests/documents/recipes/common.sh
-source "$RECIPES/common.sh"
+# docs/guides/backups.md, and the restore of a backup and the way back in docs/guides/lost-cluster.md.
+# shellcheck source=tests/documents/recipes/machines.sh
+source "$RECIPES/machines.sh"
 
-up 1
-first=$!
+start_cluster
 put deleted old
 put overwritten old
-recipe backups 'nodesync backup --node 5000'
+shows recipe backups 'nodesync backup monday'
 
 nodesync cli DEL deleted
 put overwritten new
-recipe backups 'nodesync export --backup'
+shows recipe backups 'nodesync export --backup'
 has deleted old
 has overwritten new
 
-prints sound recipe backups 'nodesync backup inspect'
-recipe recovery 'nodesync cluster stop all'
-recipe recovery 'mv nodesync-data nodesync-old'
-recipe backups 'nodesync restore monday.backup 5000'
-wait $first || true
-up 1
-healthy 3
-has overwritten old 5002
+on_each '1 2 3' recipe lost-cluster 'sudo systemctl stop'
+on_each '1 2 3' recipe lost-cluster 'sudo mv -T /var/lib/nodesync/data /var/lib/nodesync/data.old'
+scp monday.backup 10.0.0.1:
+shows on 1 recipe lost-cluster 'sudo install'
+start_new_cluster
+has overwritten old 10.0.0.3:5000
+
+on_each '1 2 3' recipe lost-cluster 'sudo systemctl stop'
+on_each '1 2 3' recipe lost-cluster 'sudo mv -T /var/lib/nodesync/data /var/lib/nodesync/data.restored'
+start_new_cluster
+has overwritten new

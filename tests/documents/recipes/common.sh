@@ -36,6 +36,14 @@ prints() {
     return 1
 }
 
+# lacks PATTERN COMMAND...: succeeds if the command does, and no line of its output matches.
+lacks() {
+    local output
+    output=$("${@:2}" 2>&1) && ! grep -Eq -- "$1" <<<"$output" && return
+    echo "expected no /$1/ from ${*:2}, but got: $output" >&2
+    return 1
+}
+
 # session source FILE: runs the lines that begin with `$ `, and compares their output with the other lines.
 session() (
     # shellcheck disable=SC2317  # The lines call it.
@@ -44,6 +52,18 @@ session() (
     output=$(set -e && eval "$(sed -n 's/^\$ //p' "$2")" 2>&1 | tr -d '\r')
     diff <(sed -E "/^\\$ /d; $without_ids" "$2") <(sed -E "$without_ids" <<<"$output")
 )
+
+# shows COMMAND... source FILE: runs a block, and looks for each line of the output that the manual shows after it.
+# Any number, id or path matches any other, and `…` stands for what the manual leaves out.
+shows() {
+    local line masks='s/\r//; s/[^ ]*[0-9/][^ ]*/N/g; s/ +/ /g; s/^ //; s/ ?…$//'
+    "$@" 2>&1 | tee "$RECIPES/shown" || return
+    sed -E -i "$masks" "$RECIPES/shown"
+    [[ -s ${*: -1}.output ]] || { echo "the manual shows no output of ${*: -1}" >&2 && return 1; }
+    while read -r line; do
+        grep -Fq -- "$line" "$RECIPES/shown" || { echo "the output of ${*: -1} lacks: $line" >&2 && return 1; }
+    done < <(sed -E "$masks" "${*: -1}.output")
+}
 
 # command_of source FILE: sends the file's line as a command.
 command_of() { nodesync cli <"$2"; }

@@ -1,48 +1,38 @@
 # shellcheck shell=bash
-# The procedures of docs/guides/recovery.md for one lost directory and for a lost majority.
-# shellcheck source=tests/documents/recipes/common.sh
-source "$RECIPES/common.sh"
+# One lost directory in docs/guides/recovery.md, and a survivor in docs/guides/lost-cluster.md.
+# shellcheck source=tests/documents/recipes/machines.sh
+source "$RECIPES/machines.sh"
 
-# `recover` asks at a terminal, and a test has none.
-confirmed() (
-    # shellcheck disable=SC2317 # the recipe calls it
-    nodesync() { command nodesync "$@" --yes; }
-    "$@"
-)
-
-up 1
-first=$!
+start_cluster
 put key kept
-healthy 3
+put other kept
 
-nodesync cluster kill 5001
-eventually prints degraded recipe recovery 'nodesync status --node'
-recipe recovery 'mv nodesync-data/5001 5001.old' 2>5001.log &
-eventually grep 'Caught up with the log' 5001.log
+on 2 recipe recovery 'sudo systemctl stop'
+eventually grep 'Caught up with the log' "$RECIPES/machine2/journal"
 healthy 3
-has key kept 5001
+has key kept 10.0.0.2:5000
 
-nodesync cluster kill 5001
-rm -r 5001.old
-recipe recovery 'nodesync member replace' &
-eventually test -d 5001.old
+# Machine 3 is lost, and node 1 is the chosen survivor.
+has key kept 10.0.0.1:5000
+on 3 wipe
+on_each '1 2' recipe lost-cluster 'sudo systemctl stop'
+send_node_files 3
+configure 3 '1 2 3'
+shows on 1 recipe lost-cluster 'sudo -u nodesync nodesync check'
+on 2 recipe lost-cluster 'sudo mv -T /var/lib/nodesync/data /var/lib/nodesync/data.old'
+shows on 1 confirmed recipe lost-cluster 'sudo -u nodesync nodesync recover'
+start_new_cluster
+has key kept 10.0.0.3:5000
+
+# The survivor serves alone until the new machines are there.
+on_each '2 3' wipe
+on 1 systemctl stop nodesync
+on 1 eval 'sudo -u nodesync nodesync recover --yes --peers "" --config /etc/nodesync/nodesync.toml'
+start 1
+put later kept
+send_node_files 2
+send_node_files 3
+configure '2 3' '1 2 3'
+start '2 3'
 healthy 3
-has key kept 5001
-
-recipe recovery 'nodesync cluster stop all'
-wait $first || true
-rm -r nodesync-data/5002
-recipe recovery 'nodesync check nodesync-data/5000 nodesync-data/5001'
-recipe recovery 'mv nodesync-data/5001 5001.lost'
-confirmed recipe recovery 'nodesync recover 5000 127'
-up 1
-second=$!
-healthy 3
-has key kept 5002
-
-nodesync cluster stop all
-wait $second || true
-confirmed recipe recovery 'nodesync recover 5000'
-nodesync 5000 &
-healthy 1
-has key kept
+has later kept 10.0.0.3:5000

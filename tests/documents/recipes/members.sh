@@ -1,44 +1,41 @@
 # shellcheck shell=bash
-# Starting, adding, removing and moving nodes, as in docs/guides/operations.md.
-# shellcheck source=tests/documents/recipes/common.sh
-source "$RECIPES/common.sh"
+# docs/guides/operations.md: a changed setting, a maintenance, and machines that come and go.
+# shellcheck source=tests/documents/recipes/machines.sh
+source "$RECIPES/machines.sh"
 
-echo secret >password
-recipe operations 'export NODESYNC_REQUIREPASS_FILE'
-export NODESYNC_NODE=10.0.0.2:5000
-
-# on NAME COMMAND...: runs the command in a machine's directory.
-on() (
-    mkdir -p "$1"
-    cp password "$1"
-    cd "$1"
-    "${@:2}"
-)
-
-on 1 recipe operations 'nodesync 5000 2=' &
-on 2 nodesync 5000 1=10.0.0.1:5000 3=10.0.0.3:5000 --id 2 --bind 10.0.0.2 &
-on 3 nodesync 5000 1=10.0.0.1:5000 2=10.0.0.2:5000 --id 3 --bind 10.0.0.3 &
+start_cluster
 put key kept
-healthy 3
 
-on 4 recipe operations 'nodesync 5000 --id 4' 2>4.log &
-fourth=$!
+on 1 add_setting 'maxclients = 777'
+on 1 recipe operations 'sudo -u nodesync nodesync config'
+healthy 3
+prints '^777$' nodesync cli --node 10.0.0.1:5000 CONFIG GET maxclients
+session recipe operations '$ nodesync member maintenance'
+
+# The old machines reload their firewalls here. A rule that survived that would lock the new one out.
+admit_machine_4
+start 4
+eventually shows recipe operations 'nodesync member promote 4'
+on_each '1 2 3' recipe operations 'sudo sed -i "s/^peers'
 has key kept 10.0.0.4:5000
-recipe operations 'nodesync member promote'
 healthy 4
-prints 10.0.0.4:5000 recipe operations 'nodesync member list'
+eventually lacks peers nodesync status
+check_firewall
 
-recipe operations 'nodesync member remove'
-code=0
-wait $fourth || code=$?
-((code == 77))
+shows recipe operations 'nodesync member remove'
+eventually prints '^77$' cat "$RECIPES/machine4/exit-code"
+on 4 recipe operations 'sudo systemctl disable'
+on_each '1 2 3' recipe operations 'sudo sed -i -e'
 healthy 3
+eventually lacks peers nodesync status
+lacks 10.0.0.4 on 1 nft list ruleset
 
-kill "$(nodesync cli --node 10.0.0.1:5000 INFO server | sed -n 's/^process_id:\([0-9]*\).*/\1/p')"
-eventually nodesync check 1/nodesync-data/5000
-cp -r 1 9
-on 9 recipe operations 'nodesync 5000 --id 1 --bind' &
-eventually prints 10.0.0.9:5000 nodesync member list
-recipe operations 'nodesync member move'
+on 2 wipe
+put later kept
+eventually prints '^degraded' nodesync status
+shows recipe operations 'nodesync member replace'
+configure 2 '1 2 3'
+start 2
+eventually shows recipe operations 'nodesync member promote 2'
+has later kept 10.0.0.2:5000
 healthy 3
-has key kept 10.0.0.9:5000

@@ -19,9 +19,9 @@ done
 kill -KILL "$first" "$second"
 
 export NODESYNC_NODE=5003
-recipe guides/standby 'nodesync cluster stop 5003'
-nodesync cluster stop 5010
-recipe guides/standby 'nodesync recover --yes 5010'
+nodesync cluster stop 5003 5010
+nodesync recover --yes 5003
+nodesync recover --yes 5010 --extend 127.0.0.1:5003
 nodesync 5003 &
 nodesync 5010 --extend 127.0.0.1:5003 &
 has a upper

@@ -49,8 +49,8 @@ fn latest_flush(events: &str) -> String {
     if index.contains(':') { index.into() } else { format!("{group}:{index}") }
 }
 
-/// recovery.md, "Founding a new cluster", after the loss of all nodes: from the archive, from a
-/// fresh backup, or from one that is several recipes old.
+/// lost-cluster.md, after the loss of all nodes: from the archive, from a fresh backup, or from one
+/// that is several recipes old.
 pub fn restore(operator: &mut Operator) {
     let groups = operator.site.groups();
     let (source, saved) = if operator.chance(1, 2) {

@@ -50,7 +50,7 @@ fn update_peers(operator: &mut Operator, group: u32) {
     operator.tell_clients();
 }
 
-/// operations.md, "Adding a node".
+/// operations.md, "Adding a machine".
 pub fn add(operator: &mut Operator) {
     let asked = any_member(operator, |size| size < MEMBERS_MAX);
     let (site, group) = (&operator.site, operator.site.machines[asked].group);
@@ -84,7 +84,7 @@ pub fn replace(operator: &mut Operator) {
     operator.start(at);
 }
 
-/// operations.md, "Removing a node".
+/// operations.md, "Removing a machine".
 pub fn remove(operator: &mut Operator) {
     let at = any_member(operator, |size| size >= 3);
     let asked = any_peer(operator, at);
@@ -110,7 +110,7 @@ fn relocate(operator: &mut Operator, at: usize, is_advertised: bool) -> Port {
     former
 }
 
-/// operations.md, "Moving a node".
+/// A node takes its directory to another address.
 pub fn move_one(operator: &mut Operator) {
     let at = operator.any_running();
     operator.step(format!("stop and move {}", operator.site.machines[at]));

@@ -15,7 +15,7 @@ fn move_clients(operator: &mut Operator, password: &str) -> String {
     former
 }
 
-/// security.md, "Changing the password", in each of its three ways.
+/// security.md, "Changing the password", and the two other ways to change it.
 pub fn rotate_password(operator: &mut Operator) {
     let (asked, new) = (operator.any_running(), operator.site.unique("password"));
     let way = if operator.is_before_upgrade() { 0 } else { operator.any(&[0, 1, 2]) };
