@@ -40,6 +40,20 @@ fn a_follower_waits_for_the_rest_of_a_long_message_and_does_not_campaign() {
 }
 
 #[test]
+fn the_bytes_of_a_restarted_leader_delay_no_election() {
+    // It has lost its directory, or the end of its log. So its heartbeat looks like a late one from
+    // before its election.
+    for term in [0, 1] {
+        let mut node = TestReplica::new(VOTER, member());
+        let heartbeat = Heartbeat { leader: Some(LEADER), ..Heartbeat::default() };
+        node.hear(LEADER, 1, Message::Heartbeat(heartbeat));
+        node.hear(LEADER, term, Message::Heartbeat(Heartbeat::default()));
+        hear_bytes(&mut node, LEADER);
+        assert_eq!(node.replica.status().role, RoleName::Candidate, "it is in term {term}");
+    }
+}
+
+#[test]
 fn a_leader_counts_a_follower_whose_long_message_is_under_way() {
     let mut leader = TestReplica::leader(member());
     hear_bytes(&mut leader, VOTER);

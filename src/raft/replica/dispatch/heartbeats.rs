@@ -292,6 +292,16 @@ impl Replica {
         }
     }
 
+    /// Takes in that bytes have come from a peer, but no whole message of Raft.
+    pub(super) fn receive_bytes(&mut self, now: Now, from: NodeId) {
+        // A leader that has restarted sends bytes too, such as its clients' publications. If these
+        // counted, its former followers would neither campaign nor vote.
+        let peer_leads = self.peers.heartbeat(from).is_some_and(|last| last.leader == Some(from));
+        if peer_leads || self.raft.is_leader() {
+            self.raft.heard(now, from);
+        }
+    }
+
     pub(super) fn peer_changed(
         &mut self,
         now: Now,

@@ -195,7 +195,7 @@ impl Replica {
             Input::Alarm(Alarm::Heartbeat) => self.heartbeat_alarm(now, effects),
             Input::Alarm(Alarm::Election) => self.election_alarm(now, effects),
             Input::Peer { peer, liveness } => self.peer_changed(now, peer, liveness, effects),
-            Input::Heard(peer) => self.raft.heard(now, peer),
+            Input::Heard(peer) => self.receive_bytes(now, peer),
             Input::PeerGone(peer) => self.peer_gone(now, peer, effects),
             Input::Greeted { peer, greeting } => {
                 self.greetings.receive(peer, &greeting, &mut self.raft, &mut self.peers, effects);
