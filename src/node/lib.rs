@@ -43,6 +43,7 @@
 //! | `client-i` | its client, its answer | serves one (`--io threads`) | `frontend/threads.rs` |
 //! | `reply` | answers | replies to their writes (`--io threads`) | `frontend/threads/replies.rs` |
 //! | `client-i` | a browser, a scraper | speaks HTTP, or relays a session | `web/mod.rs` |
+//! | `page-dial` | a member | opens its events for a browser | `web/member_events.rs` |
 //! | `client-i` | another server | runs one MIGRATE | `server_commands/migrate.rs` |
 //! | `client-i` | the reader of a backup | encodes it | `server_commands/backup_writer.rs` |
 //! | `reader-p` | frames of peer p | decodes them, steps the core | `peers/receiver.rs` |

@@ -4,6 +4,7 @@
 //!
 //! A node that joins speaks as a client. If its certificate is only valid for a server, it first
 //! proves by this handshake that it is a node. Then the stream goes to an event loop for clients.
+//! A node that asks for its live page does the same, and then speaks HTTP (`web/members.rs`).
 
 use std::io::{self, ErrorKind, Write};
 use std::net::{SocketAddr, TcpStream};
@@ -86,6 +87,21 @@ pub fn connect_as_client(
     shake_hands(&mut Wire::new(&stream, &mut tls), &own, Purpose::Commands)
         .map_err(Error::NotSent)?;
     Connection::over(stream, tls, &options)
+}
+
+/// Proves that this node belongs to the cluster, before it sends an HTTP request.
+///
+/// # Errors
+/// The errors of the socket, and the reason of a refusal.
+pub fn prove_membership(shared: &Shared, wire: &mut Wire<'_, TcpStream>) -> io::Result<()> {
+    shake_hands(wire, &shared.handshake_identity(), Purpose::Commands).map(drop)
+}
+
+/// True if an HTTP request follows the handshake. A joining node sends RESP, which begins with `*`.
+pub fn is_http_next(wire: &mut Wire<'_, TcpStream>) -> bool {
+    let mut first = [0];
+    let timed = wire.socket.set_read_timeout(Some(HANDSHAKE_TIMEOUT));
+    timed.and_then(|()| wire.peek(&mut first)).is_ok() && first == *b"G"
 }
 
 /// Does the dialer's part of the handshake. Returns the secret that both ends know.

@@ -12,7 +12,7 @@
 
 pub mod credentials;
 pub mod detector;
-mod dial;
+pub mod dial;
 pub mod group_handshake;
 pub mod receiver;
 pub mod roster;

@@ -11,6 +11,7 @@
 
 use std::io::{self, ErrorKind, Read, Write};
 use std::net::{SocketAddr, TcpStream};
+use std::sync::Arc;
 use std::time::Duration;
 
 use nodesync_base::platform::own_process::set_thread_name;
@@ -27,7 +28,7 @@ use super::dial::{HANDSHAKE_TIMEOUT, gone, nonce, read_message, refuse};
 use super::group_handshake;
 use crate::clients::silence::Progress;
 use crate::clients::unauthenticated::UnauthenticatedGuard;
-use crate::config::{NO_PEERS, PeerAddress};
+use crate::config::{Http, NO_PEERS, PeerAddress};
 use crate::links::link::LinkNote;
 use crate::process::files::IncomingSnapshot;
 use crate::state::admission::audit_handshake;
@@ -58,6 +59,16 @@ pub fn serve(
     let (wire, mut claimed) = (&mut Wire::new(stream, &mut tls), None);
     let (peer, secret) = match accept(shared, wire, &login_guard, &mut claimed) {
         Ok((AcceptedNode::Member(peer), secret)) => (peer, secret),
+        Ok((AcceptedNode::Caller(Purpose::Commands), _))
+            if shared.config.http != Http::Off && group_handshake::is_http_next(wire) =>
+        {
+            // HTTP has its own limits, and checks the login of each request.
+            drop(login_guard);
+            if let Ok(stream) = stream.try_clone() {
+                (shared.serve_http)(shared, &Arc::new(stream), tls, address);
+            }
+            return;
+        }
         Ok((AcceptedNode::Caller(purpose), secret)) => {
             let linked = stream.try_clone().map(|stream| Linked { stream, tls, secret });
             // Without a descriptor the stream closes, and its caller asks another member.

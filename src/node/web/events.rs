@@ -29,16 +29,9 @@ pub fn stream(
     users: u64,
 ) -> io::Result<()> {
     let events = shared.core.journal.watchers.watch();
-    let origin = allowed_origin(shared, request).map_or(String::new(), |origin| allow(&origin));
-    let head = format!(
-        "HTTP/1.1 200 OK\r\nContent-Type: text/event-stream\r\nConnection: close\r\n\
-         {COMMON_HEADERS}{origin}\r\n{BEGINNING}"
-    );
-    if request.is_head {
-        let (head, _) = head.split_at(head.len() - BEGINNING.len());
-        return wire.write_all(head.as_bytes()).and_then(|()| wire.flush());
+    if !begin(shared, wire, request)? {
+        return Ok(());
     }
-    wire.write_all(head.as_bytes())?;
     if let Some(seconds) = request.value("history").and_then(|seconds| seconds.parse().ok()) {
         let history = report::history(shared, seconds);
         wire.write_all(format!("event: history\ndata: {history}\n\n").as_bytes())?;
@@ -57,6 +50,22 @@ pub fn stream(
         wire.flush()?;
     }
     Ok(())
+}
+
+/// Sends the head of a stream. False after a HEAD request, whose response has no body.
+pub fn begin(
+    shared: &Shared,
+    wire: &mut Wire<'_, DeadlineSocket<'_>>,
+    request: &Request,
+) -> io::Result<bool> {
+    let origin = allowed_origin(shared, request).map_or(String::new(), |origin| allow(&origin));
+    let beginning = if request.is_head { "" } else { BEGINNING };
+    let head = format!(
+        "HTTP/1.1 200 OK\r\nContent-Type: text/event-stream\r\nConnection: close\r\n\
+         {COMMON_HEADERS}{origin}\r\n{beginning}"
+    );
+    wire.write_all(head.as_bytes())?;
+    wire.flush().map(|()| !request.is_head)
 }
 
 fn as_event(event: &Arc<str>) -> String {

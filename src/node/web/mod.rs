@@ -10,8 +10,10 @@
 //! |---|---|---|
 //! | `/` | `page` | the live page of the cluster |
 //! | `/events` | `events` | what happens on this node, as server-sent events |
+//! | `/events/members` | `member_events`, `members` | the same events of other members |
 //! | `/socket` | `socket`, `relay`, `relayed`, `frames` | the page's session, as a WebSocket |
 //! | `/api/status` | `report` | this node's view of the cluster, as JSON |
+//! | `/api/sample` | `key_sample`, `members` | the largest keys, and the memory by key prefix |
 //! | `/metrics` | `metrics` | figures for Prometheus |
 //! | `/livez`, `/readyz` | `health` | whether the node works, and whether it serves |
 //! | `/lab/…` | `lab` | kill, pause, cut, on nodes that were started with `--lab yes` |
@@ -19,7 +21,8 @@
 //! All pages but the health checks show the content of INFO, so they need a user with the right to
 //! INFO (Basic, or Bearer with the password of `default`). Pages of other sites cannot read the
 //! responses, because only the pages of members get a CORS header. A session of `/socket` logs in
-//! as any client does, and has the rights of its user.
+//! as any client does, and has the rights of its user. `/api/sample` names keys, so it needs the
+//! rights to those keys instead of INFO.
 //!
 //! A connection that waits for a request uses a thread without having shown any right. So the
 //! number of such connections is limited ([`WAITING_MAX`]), and the oldest is closed for a new one.
@@ -29,7 +32,10 @@
 mod events;
 mod frames;
 mod health;
+mod key_sample;
 mod lab;
+mod member_events;
+mod members;
 mod metrics;
 mod page;
 mod receive;
@@ -56,6 +62,7 @@ use crate::monitoring::watchers::HttpConnectionGuard;
 use crate::server_commands::info::groups::{GroupView, groups};
 use crate::server_commands::info::host_and_port;
 use crate::state::shared::Shared;
+use members::Visitor;
 pub use receive::DeadlineSocket;
 use receive::{HttpRequests, NextRequest};
 use request::{HttpError, Request};
@@ -161,6 +168,7 @@ impl HttpConnection<'_> {
         // Read the revision before the rights are checked. Then a later change of users ends the
         // stream of `/events`.
         let users = shared.store.users().revision();
+        let visitor = Visitor { request, has_tls: self.wire.tls.is_some() };
         let response = match request.path.as_str() {
             "/livez" => health::live(),
             "/readyz" => health::ready(shared, request.has("verbose")),
@@ -172,6 +180,14 @@ impl HttpConnection<'_> {
             "/" | "/index.html" => page::page(),
             "/metrics" => metrics::metrics(shared),
             "/api/status" => report::status(shared, request),
+            "/api/sample" => match socket::refuse_data(shared, request) {
+                Some(refusal) => refusal,
+                None => key_sample::respond(shared, visitor),
+            },
+            "/events/members" => {
+                return member_events::stream(shared, &mut self.wire, visitor, users)
+                    .map(|()| false);
+            }
             "/events" => {
                 return events::stream(shared, &mut self.wire, request, users).map(|()| false);
             }
@@ -189,8 +205,14 @@ impl HttpConnection<'_> {
 
     /// The refusal of a request whose user lacks the right to this page.
     fn refuse(&mut self, path: &str, request: &Request) -> Option<Response> {
-        // The pages show the content of INFO. The buttons of a lab can do more than SHUTDOWN.
-        let command = if path.starts_with("/lab/") { "shutdown" } else { "info" };
+        let command = match path {
+            // The buttons of a lab can do more than SHUTDOWN.
+            _ if path.starts_with("/lab/") => "shutdown",
+            // Every user may call HELLO, so this checks only the login. `key_sample` does the rest.
+            "/api/sample" => "hello",
+            // The other pages show the content of INFO.
+            _ => "info",
+        };
         let login = request.login.as_ref().map(|(name, password)| (&name[..], &password[..]));
         let now = UnixTime(wall_micros() / 1000);
         match HttpAccess::judge(
@@ -240,7 +262,13 @@ impl HttpConnection<'_> {
             body.len()
         );
         if status.starts_with("401") {
-            out += "WWW-Authenticate: Basic realm=\"NodeSync\", charset=\"UTF-8\"\r\n";
+            // For Basic, a browser asks its user. The page of another node must not cause that
+            // question, because its own node relays the events.
+            out += if request.is_some_and(|request| request.origin.is_some()) {
+                "WWW-Authenticate: Bearer realm=\"NodeSync\"\r\n"
+            } else {
+                "WWW-Authenticate: Basic realm=\"NodeSync\", charset=\"UTF-8\"\r\n"
+            };
         }
         if status.starts_with("405") {
             out += "Allow: GET, HEAD\r\n";

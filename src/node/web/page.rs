@@ -1,8 +1,9 @@
 //! Serves `/`, the live status page. It is one document that loads nothing from other hosts,
 //! assembled here from files that are compiled into the program.
 //!
-//! `page.html` has the view of the cluster, which draws the events of `/events` of each member. The
-//! files in `data/` are the view of the data, which sends commands through `/socket`.
+//! `page.html` and the files in `cluster/` are the view of the cluster, which draws the events of
+//! `/events` of each member. The files in `data/` are the view of the data, which sends commands
+//! through `/socket`.
 
 use std::sync::LazyLock;
 
@@ -11,6 +12,10 @@ use base64::prelude::BASE64_STANDARD;
 use sha2::{Digest, Sha256};
 
 use super::Response;
+
+/// The parts of the cluster view's script that have files of their own.
+const CLUSTER_SCRIPT: &str =
+    concat!(include_str!("cluster/relay.js"), include_str!("cluster/table.js"));
 
 /// The script of the data view. The braces keep its names apart from those of `page.html`.
 const DATA_SCRIPT: &str = concat!(
@@ -24,6 +29,7 @@ const DATA_SCRIPT: &str = concat!(
     include_str!("data/json.js"),
     include_str!("data/series.js"),
     include_str!("data/indexes.js"),
+    include_str!("data/memory.js"),
     include_str!("data/console.js"),
     include_str!("data/activity.js"),
     include_str!("data/views.js"),
@@ -35,6 +41,7 @@ static PAGE: LazyLock<(String, String)> = LazyLock::new(|| {
     let page = include_str!("page.html")
         .replace("/* data/style.css */\n", include_str!("data/style.css"))
         .replace("<!-- data/view.html -->\n", include_str!("data/view.html"))
+        .replace("// cluster/*.js\n", CLUSTER_SCRIPT)
         .replace("// data/*.js\n", DATA_SCRIPT);
     // Only the page's own script and style count, and Trusted Types forbid the script to turn any
     // text into markup. The page connects to all members, whose addresses change.

@@ -79,7 +79,10 @@ fn ranges(slots: SlotSet) -> Vec<[u16; 2]> {
 
 /// One Raft group of the cluster, with its hash slots and its current move of slots.
 fn group(group: GroupView) -> Value {
-    let member = |(id, address): &(NodeId, String)| json!({"id": id.0, "address": address});
+    let member = |(id, address): &(NodeId, String)| {
+        let (zone, is_standby) = (group.roster.zones.get(id), group.roster.standbys.contains(id));
+        json!({"id": id.0, "address": address, "zone": zone, "standby": is_standby})
+    };
     let (moving, to) = group.moving.unzip();
     json!({
         "id": group.number.0,

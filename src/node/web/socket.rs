@@ -60,11 +60,7 @@ pub fn serve(http: &mut HttpConnection<'_>, request: &Request) -> io::Result<()>
 fn check<'a>(shared: &Shared, request: &'a Request, has_tls: bool) -> Result<&'a str, Response> {
     // These refusals come first: JavaScript cannot read why a handshake has failed, so the page
     // asks again with a plain request.
-    match HttpAccess::without_login(&shared.server_info) {
-        HttpAccess::Loading => return Err(Response::text("503 Service Unavailable", LOADING)),
-        HttpAccess::Unauthenticated => {}
-        _ => needs_password(shared, request).map_or(Ok(()), Err)?,
-    }
+    refuse_data(shared, request).map_or(Ok(()), Err)?;
     let Some(key) = &request.socket_key else {
         return Err(Response::text("400 Bad Request", "this path needs a WebSocket, version 13\n"));
     };
@@ -77,6 +73,15 @@ fn check<'a>(shared: &Shared, request: &'a Request, has_tls: bool) -> Result<&'a
         return Err(Response::text("403 Forbidden", "only this node's own page gets a session\n"));
     }
     Ok(key)
+}
+
+/// The refusal of a request that must see no keys or values, whoever its user is.
+pub fn refuse_data(shared: &Shared, request: &Request) -> Option<Response> {
+    match HttpAccess::without_login(&shared.server_info) {
+        HttpAccess::Loading => Some(Response::text("503 Service Unavailable", LOADING)),
+        HttpAccess::Unauthenticated => None,
+        _ => needs_password(shared, request),
+    }
 }
 
 /// The refusal of a request that must not get a session without a password.

@@ -6,6 +6,7 @@ use std::process::{Command, Stdio};
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
+use parking_lot::{Condvar, Mutex};
 use serde_json::{Value, json};
 use tungstenite::WebSocket;
 use tungstenite::stream::MaybeTlsStream;
@@ -16,10 +17,36 @@ use crate::common::{eventually, skip};
 /// Longest time until a page shows something, on a busy machine.
 const SHOW_MAX: Duration = Duration::from_secs(60);
 
+/// The most browsers that run at a time. A starved page misses events that show only for seconds.
+const BROWSERS_MAX: usize = 2;
+
+static BROWSERS: Mutex<usize> = Mutex::new(0);
+static BROWSER_ENDED: Condvar = Condvar::new();
+
+/// Counts a browser against [`BROWSERS_MAX`].
+struct BrowserSlot;
+
+impl BrowserSlot {
+    fn wait() -> BrowserSlot {
+        let mut running = BROWSERS.lock();
+        BROWSER_ENDED.wait_while(&mut running, |running| *running >= BROWSERS_MAX);
+        *running += 1;
+        BrowserSlot
+    }
+}
+
+impl Drop for BrowserSlot {
+    fn drop(&mut self) {
+        *BROWSERS.lock() -= 1;
+        BROWSER_ENDED.notify_one();
+    }
+}
+
 /// A browser without a window.
 pub struct Browser {
     process: KillOnDrop,
     profile: tempfile::TempDir,
+    _slot: BrowserSlot,
 }
 
 /// An open page.
@@ -34,6 +61,7 @@ pub struct Page {
 impl Browser {
     /// Starts Chromium. If there is none, says so and returns `None`.
     pub fn start() -> Option<Browser> {
+        let _slot = BrowserSlot::wait();
         let profile = tempfile::tempdir().unwrap();
         let start = |name| {
             let mut command = Command::new(name);
@@ -49,7 +77,7 @@ impl Browser {
         if process.is_none() {
             skip("Chromium");
         }
-        Some(Browser { process: KillOnDrop(process?), profile })
+        Some(Browser { process: KillOnDrop(process?), profile, _slot })
     }
 
     /// Opens a page.
@@ -133,6 +161,17 @@ impl Page {
                 if (!button.hidden && button.innerText == 'Scan more') button.click();
                 button.hidden && document.querySelector('#found').innerText == {} }}",
             json!(found)
+        ));
+    }
+
+    /// Waits until the view of the memory shows this text. A busy machine may cut a sample short,
+    /// so this presses "Sample again".
+    #[track_caller]
+    pub fn samples_until(&mut self, text: &str) {
+        self.until(&format!(
+            "byId('data-view').innerText.includes({})
+                || !byId('sample').innerText.startsWith('Taking') && byId('sample-again').click()",
+            json!(text)
         ));
     }
 

@@ -5,6 +5,8 @@ pub mod browser;
 pub mod health;
 mod page_charts;
 mod page_data;
+mod page_memory;
+mod page_nodes;
 pub mod page_socket;
 mod remedies;
 mod slow_log;

@@ -3,7 +3,9 @@
 // Which view is shown, for which user and database. No session opens before the user asks for a view of the data,
 // and the page asks again by itself only while "Activity" can be seen.
 
-const VIEWS = { keys: enterKeys, indexes: enterIndexes, console: enterConsole, activity: enterActivity };
+const VIEWS = {
+  keys: enterKeys, indexes: enterIndexes, memory: enterMemory, console: enterConsole, activity: enterActivity,
+};
 /** The name of the view of the data that is shown, or null. */
 let view = null;
 
@@ -111,6 +113,7 @@ function beginAnew(reason) {
   session.close();
   resetConsole(reason);
   forgetKeys();
+  forgetSample();
   showNoKey();
   return enterView();
 }
@@ -152,6 +155,7 @@ function startViews() {
   startDialog();
   startKeys();
   startIndexes();
+  startMemory();
   startConsole();
   showNoKey();
   session.onLost = () => write(byId("trouble"), "The connection has ended. The next action opens another one.");

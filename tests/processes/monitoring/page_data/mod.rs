@@ -477,9 +477,11 @@ impl Visit {
     fn fits_a_phone(&mut self) {
         self.page.resize(390);
         self.page.until(&format!("{CUT}.length == 0"));
-        for (view, selector, text) in
-            [("activity", "#connected", "tester"), ("console", "#transcript", "news")]
-        {
+        for (view, selector, text) in [
+            ("activity", "#connected", "tester"),
+            ("memory", "#largest", "B"),
+            ("console", "#transcript", "news"),
+        ] {
             self.go_to(view);
             self.page.shows(selector, text);
             self.assert_nothing_is_cut();
