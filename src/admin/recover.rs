@@ -140,8 +140,8 @@ fn stakes(survivor: &Survivor, cut: Option<&Cut>) -> String {
     text += &match cut {
         Some(cut) => cut.stakes(),
         None => format!(
-            "\n- Its log ends at index {last} of term {term}. Later writes that the lost members \
-             have acknowledged are LOST."
+            "\n- Its log ends at index {last} of term {term}. Later writes are LOST, even if the \
+             cluster had acknowledged them."
         ),
     };
     let uncertain = last.saturating_sub(survivor.recovered.commit);
@@ -204,7 +204,7 @@ fn state(
     })?;
     damage::drop_unreadable(&mut state, drops_damaged)?;
     suspects.list(&state);
-    println!("The last write that is kept is of {}.", state.written());
+    println!("The last kept write was made at {}.", state.written());
     Ok(state)
 }
 

@@ -128,8 +128,8 @@ pub fn among_groups(
     }
     let role = format!(
         "{held}\nIt takes the place of group {own}, and serves its slots once all other groups \
-         have confirmed them. Slots that the group has got since come back empty: `nodesync \
-         status` then names them. For a separate cluster, repeat this with --alone.{loss}"
+         have confirmed them. Slots that have moved to the group since then come back empty: \
+         `nodesync status` names them. For a separate cluster, repeat this with --alone.{loss}"
     );
     Ok((snapshot, role))
 }
