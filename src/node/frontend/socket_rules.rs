@@ -23,7 +23,7 @@ use crate::clients::registry::{ConnectedClient, UNIX_PEER};
 use crate::clients::silence::Progress;
 use crate::clients::unauthenticated::{ConnectionHandle, UnauthenticatedGuard};
 use crate::config::Http;
-use crate::peers::receiver;
+use crate::peers::receiver::{self, HttpFollows};
 use crate::state::admission::{audit_handshake, is_at_sentinel_port};
 use crate::state::shared::Shared;
 use crate::state::threads::PanicWatch;
@@ -97,10 +97,23 @@ pub fn serve_peer(shared: &Shared, new_socket: NewSocket) {
     let NewSocket { stream, tls, address, counted: _counted, login_guard } = new_socket;
     let stream = Arc::new(stream);
     let _registered = shared.stop.register(&stream);
-    let login_guard = login_guard.unwrap_or_else(|| shared.connections.await_login(address.ip()));
-    login_guard
-        .set_handle(ConnectionHandle::Socket { stream: Arc::downgrade(&stream), tell: false });
-    receiver::serve(shared, (&stream, tls), address, login_guard);
+    serve_node(shared, &stream, tls, address, login_guard);
+}
+
+/// Serves a registered stream that begins with the handshake between nodes.
+pub fn serve_node(
+    shared: &Shared,
+    stream: &Arc<TcpStream>,
+    tls: Option<Tls>,
+    address: SocketAddr,
+    login_guard: Option<UnauthenticatedGuard>,
+) {
+    let guard = login_guard.unwrap_or_else(|| shared.connections.await_login(address.ip()));
+    guard.set_handle(ConnectionHandle::Socket { stream: Arc::downgrade(stream), tell: false });
+    if let Some(HttpFollows(tls)) = receiver::serve(shared, (stream, tls), address, guard) {
+        // HTTP has its own limits, and checks the login of each request.
+        web::serve(shared, stream, tls, address);
+    }
 }
 
 /// Serves a browser or a scraper until its stream ends.

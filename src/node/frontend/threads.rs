@@ -36,7 +36,7 @@ use rustix::event::{PollFd, PollFlags, Timespec};
 
 use self::replies::Registration;
 use super::socket_rules::{
-    Caller, FIRST_BYTE_TIMEOUT, STUCK_AFTER, caller, leave, shake_hands, speaks_first,
+    Caller, FIRST_BYTE_TIMEOUT, STUCK_AFTER, caller, leave, serve_node, shake_hands, speaks_first,
 };
 use super::view::{ClientView, TurnTime};
 use crate::clients::eviction::ClientReservation;
@@ -44,7 +44,6 @@ use crate::clients::lingering::close_gently;
 use crate::clients::mailbox::NewSocket;
 use crate::clients::silence::Progress;
 use crate::clients::unauthenticated::{ConnectionHandle, TOO_MANY_CLIENTS};
-use crate::peers::receiver;
 use crate::state::admission::{
     admit, certified_names, guard_without_slot, is_crowded, may_stay_silent,
 };
@@ -82,11 +81,7 @@ pub fn serve(shared: &Shared, new_socket: NewSocket) {
     let Some(caller) = greet(shared, stream, &mut tls, address, shaken) else { return };
     match caller {
         Caller::Client => {}
-        Caller::Peer => {
-            let guard = login_guard.unwrap_or_else(|| shared.connections.await_login(address.ip()));
-            guard.set_handle(handle(false));
-            return receiver::serve(shared, (stream, tls), address, guard);
-        }
+        Caller::Peer => return serve_node(shared, &socket, tls, address, login_guard),
         Caller::Web => {
             drop(login_guard);
             return web::serve(shared, &socket, tls, address);

@@ -82,7 +82,7 @@ use crate::state::sweep_alarm::SweepAlarm;
 use crate::state::threads::{readers, spawn};
 use crate::threading::pool::Pool;
 use crate::threading::stop::{Fatal, Stop};
-use crate::web::{self, WAITING_MAX};
+use crate::web::WAITING_MAX;
 use crate::workers::{
     apply, archive, audit, backups, housekeeping, pop, repair, script, snapshot, sweep, timers, wal,
 };
@@ -217,7 +217,6 @@ pub fn start_on(
         coalescer: Mutex::new(coalescer),
         server_info: Arc::new(server_info),
         pool: Pool::default(),
-        serve_http: web::serve,
         itself: itself.clone(),
         log_limiter: LogLimiter::new(),
         loops,

@@ -11,7 +11,6 @@
 
 use std::io::{self, ErrorKind, Read, Write};
 use std::net::{SocketAddr, TcpStream};
-use std::sync::Arc;
 use std::time::Duration;
 
 use nodesync_base::platform::own_process::set_thread_name;
@@ -47,36 +46,38 @@ const ROSTER_TIMEOUT: Duration = Duration::from_secs(1);
 /// After the end of a stream, the time that a connection to the peer's port may take.
 const PROBE_TIMEOUT: Duration = Duration::from_millis(100);
 
-/// Serves a peer's stream until it ends.
+/// The rest of a stream whose node has passed the handshake to ask for figures of the live page.
+pub struct HttpFollows(pub Option<Tls>);
+
+/// Serves a peer's stream until it ends, or until HTTP follows.
 ///
 /// The connection counts as unauthenticated until its handshake is over.
+#[must_use]
 pub fn serve(
     shared: &Shared,
     (stream, mut tls): (&TcpStream, Option<Tls>),
     address: SocketAddr,
     login_guard: UnauthenticatedGuard,
-) {
+) -> Option<HttpFollows> {
     let (wire, mut claimed) = (&mut Wire::new(stream, &mut tls), None);
     let (peer, secret) = match accept(shared, wire, &login_guard, &mut claimed) {
         Ok((AcceptedNode::Member(peer), secret)) => (peer, secret),
         Ok((AcceptedNode::Caller(Purpose::Commands), _))
             if shared.config.http != Http::Off && group_handshake::is_http_next(wire) =>
         {
-            // HTTP has its own limits, and checks the login of each request.
-            drop(login_guard);
-            if let Ok(stream) = stream.try_clone() {
-                (shared.serve_http)(shared, &Arc::new(stream), tls, address);
-            }
-            return;
+            return Some(HttpFollows(tls));
         }
         Ok((AcceptedNode::Caller(purpose), secret)) => {
             let linked = stream.try_clone().map(|stream| Linked { stream, tls, secret });
             // Without a descriptor the stream closes, and its caller asks another member.
             let _ = linked
                 .and_then(|linked| group_handshake::hand_over(shared, purpose, linked, address));
-            return;
+            return None;
         }
-        Err(error) => return log_refusal(shared, address, claimed, &error),
+        Err(error) => {
+            log_refusal(shared, address, claimed, &error);
+            return None;
+        }
     };
     drop(login_guard);
     // The peer is alive. So this node's own link to it need not wait for its back-off, and is
@@ -92,6 +93,7 @@ pub fn serve(
         shared.log_limiter.warn(&format!("Link from {peer} closed: {error}"));
     }
     probe(shared, peer);
+    None
 }
 
 /// Renames the pool's thread while it reads from a peer, so that `ps -T` shows the thread map.

@@ -5,12 +5,10 @@
 //! The methods that combine several parts are sorted by subject into `admission`, `declarations`,
 //! `members`, `memory_use` and `readiness`.
 
-use std::net::{SocketAddr, TcpStream};
 use std::sync::{Arc, Weak};
 
 use nodesync_base::clock::Clock;
 use nodesync_base::types::NodeId;
-use nodesync_client::tls::Tls;
 use nodesync_protocol::ServerInfo;
 use nodesync_raft::wal::FileWatch;
 use nodesync_service::{Coalescer, ValueSize};
@@ -110,8 +108,6 @@ pub(crate) struct Shared {
     /// The limits and current settings that every connection reads.
     pub server_info: Arc<ServerInfo>,
     pub pool: Pool,
-    /// `web::serve`, for a node that speaks HTTP after its handshake. `peers` must not use `web`.
-    pub serve_http: fn(&Shared, &Arc<TcpStream>, Option<Tls>, SocketAddr),
     /// Lets a thread that has only borrowed the node start another thread.
     pub itself: Weak<Shared>,
     /// Limits the rate of warnings that clients or wrong settings may repeat.
