@@ -125,6 +125,35 @@ fn writes_of_a_strong_session_see_its_single_eventual_writes() {
 }
 
 #[test]
+fn a_blocking_pop_sees_the_eventual_deletion_before_it() {
+    let _shared = shared();
+    let cluster = Cluster::start(3, &[]);
+    cluster.wait_until_ready();
+    let list: &[&[&str]] = &[&["RPUSH", "k", "a", "b"]];
+    let stream: &[&[&str]] = &[&["XADD", "k", "*", "a", "b"], &["XGROUP", "CREATE", "k", "g", "0"]];
+    let cases: [(&[&[&str]], &str); 4] = [
+        (list, "BLPOP k 0.01"),
+        (list, "BLMOVE k other LEFT LEFT 0.01"),
+        (&[&["ZADD", "k", "1", "a", "2", "b"]], "BZPOPMIN k 0.01"),
+        (stream, "XREADGROUP GROUP g c BLOCK 10 STREAMS k >"),
+    ];
+    for node in &cluster.nodes {
+        for mut client in [node.resp(), eventual(node)] {
+            for (fill, pop) in cases {
+                for words in fill {
+                    assert_eq!(client.call(words).unwrap().error(), None);
+                }
+                let pipeline = [vec!["WITH", "eventual", "DEL", "k"], pop.split(' ').collect()];
+                let popped = client.pipeline(&pipeline).unwrap().remove(1);
+                let has_no_group = popped.error().is_some_and(|text| text.starts_with("NOGROUP"));
+                assert!(popped == Reply::Nil || has_no_group, "{pop}: {popped:?}");
+                assert_eq!(client.call(&["EXISTS", "k", "other"]).unwrap(), Reply::Integer(0));
+            }
+        }
+    }
+}
+
+#[test]
 fn a_last_survivor_goes_on_and_all_agree_when_the_others_return() {
     let _shared = shared();
     let mut cluster = Cluster::start(3, &[]);

@@ -18,6 +18,7 @@ use nodesync_store::slot::slot_number;
 use nodesync_store::{ReadPosition, RunningRead, ServedSizes, read_work};
 
 use super::polling::{Probe, Probed};
+use super::writing::with_undrained;
 use super::{UNBLOCKED, waiting_time};
 use crate::blocking::pops::{BlockedId, PopState, Popped, blocked_bytes};
 use crate::completion::ClientAnswer;
@@ -101,6 +102,21 @@ impl PopWait {
         match self.stage {
             PopStage::Begin { is_sure } => {
                 let was_in_vain = mem::take(&mut conn.has_polled_in_vain);
+                // As any write, the pop must not overtake the eventual writes that its client has
+                // seen: it would take an element from a deleted list, and so revive that list.
+                if (is_sure || conn.has_stamped) && !self.pop.only_reads() {
+                    match with_undrained(conn, view, self.pop.command.clone()) {
+                        Ok(commands) if commands.len() == self.pop.command.len() => {}
+                        Ok(commands) => {
+                            self.must_ask = false;
+                            return Some(Next::Ask(Request::Write(commands)));
+                        }
+                        Err(why) => {
+                            conn.finish_pop(Ok(Outcome::Failed(Failure::Unserved(why))));
+                            return conn.done(view);
+                        }
+                    }
+                }
                 // Only these pops would enter the log although they find nothing.
                 let is_idle_elsewhere =
                     was_in_vain && !self.pop.only_reads() && is_elsewhere(view, &self.pop);

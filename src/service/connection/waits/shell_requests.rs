@@ -111,7 +111,9 @@ impl Connection {
             (Request::Write(_), _, Wait::Write(WriteWait::Chunks(chunks))) => {
                 chunks.commands_under_way()
             }
-            (Request::Write(commands), ..) => Command::decode_all(commands).count(),
+            (Request::Write(commands), ..) => {
+                Command::decode_all(commands).flatten().filter(Command::has_outcome).count()
+            }
             (Request::Forwarded(ForwardedRequest::Write(commands)), ..) => commands.len(),
             _ => 0,
         }

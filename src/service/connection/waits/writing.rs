@@ -213,7 +213,7 @@ pub(crate) fn count_out_of_memory(view: &impl NodeView, outcomes: &[Outcome]) {
 ///
 /// # Errors
 /// The request cannot be made now, and is certainly not done.
-fn with_undrained(
+pub(super) fn with_undrained(
     conn: &Connection,
     view: &impl NodeView,
     commands: Bytes,
