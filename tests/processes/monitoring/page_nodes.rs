@@ -102,6 +102,12 @@ fn one_login_shows_all_nodes_in_a_table_also_while_members_fail() {
     });
     shows_row(&mut page, &cluster.nodes[1], &[("Role", "down"), ("Lag", r"\d+ entr(y|ies)")]);
 
+    // The page hears the others only through its own node, so it must not call them dead.
+    cluster.nodes[0].signal(Signal::STOP);
+    page.shows("body", "The other nodes may be well");
+    cluster.nodes[0].signal(Signal::CONT);
+    shows_row(&mut page, &cluster.nodes[2], &[("Version", env!("CARGO_PKG_VERSION"))]);
+
     set_user(&mut cluster.nodes[0].resp(), &["watcher", "-info"]);
     for node in &cluster.nodes {
         shows_row(&mut page, node, &MISSING);
