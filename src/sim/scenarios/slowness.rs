@@ -17,6 +17,7 @@ pub(super) fn fail_over_slowly(stage: &mut impl Stage) {
     endure_without_errors(stage, slow_disks, GrayFault::Stall);
     let long_links = Slowness { sync: Duration::ZERO, ..Slowness::MAX };
     endure_without_errors(stage, long_links, GrayFault::Death);
+    replace_frozen_leader(stage, long_links);
     // This failover takes longer than a request waits.
     endure(stage, Slowness::MAX, GrayFault::Death);
     stage.nemesis().set_slowness(Slowness::MAX);
@@ -57,6 +58,17 @@ pub(super) fn lose_the_lead_repeatedly(stage: &mut impl Stage) {
     // The penalty delays no candidacy.
     stage.node(SUCCESSOR).kill();
     stage.wait(HOLDS, 2 * MOMENT, |view| view.leader() == Some(LEADER));
+}
+
+/// A frozen leader closes no port, so only the election timeout can notice it.
+fn replace_frozen_leader(stage: &mut impl Stage, slowness: Slowness) {
+    stage.wait(HOLDS, 90 * SECOND, |view| view.leader() == Some(LEADER));
+    stage.nemesis().set_slowness(slowness);
+    stage.pass(ELECTIONS);
+    stage.machines()[LEADER].paused = true;
+    let is_replaced = |leader: Option<usize>| leader.is_some_and(|node| node != LEADER);
+    stage.wait(HOLDS, 20 * slowness.round_trip, |view| is_replaced(view.leader()));
+    calm_down(stage);
 }
 
 /// Restarts the highest node, which must lead again within this time.
