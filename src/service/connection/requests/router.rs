@@ -23,6 +23,7 @@ use nodesync_commands::{Command, InDatabase, Scope};
 
 use crate::connection::Connection;
 use crate::connection::runs::run::{Route, Run, stays_out_of_log};
+use crate::node_view::NodeView;
 
 /// Blind writes count as alternating with other commands if at most this many lie between them.
 const ALTERNATION_GAP_MAX: u64 = 256;
@@ -104,8 +105,8 @@ impl Connection {
     /// True if the node's *undrained* eventual writes, which are not in the log yet, must precede
     /// the run's commands there. A strong write needs that too after the client's own eventual
     /// write, or it would change the older value and then win over that write.
-    pub(crate) fn sees_undrained(&self, run: &Run) -> bool {
-        run.is_eventual() || self.has_stamped
+    pub(crate) fn sees_undrained(&self, view: &impl NodeView, run: &Run) -> bool {
+        run.is_eventual() || self.has_stamped && view.store().slots.overlaid() > 0
     }
 
     /// Adapts an eventual command so that, in the log, it sees this node's stamped writes that are

@@ -6,12 +6,13 @@
 use nodesync_base::types::{Consistency, NodeId, Outcome};
 use nodesync_commands::table::Reply;
 use nodesync_protocol::command::CommandSpec;
-use nodesync_protocol::{AuditEvent, Caller, Job, JobEnd, JobStep};
+use nodesync_protocol::{AuditEvent, Caller, Job, JobEnd, JobStep, ReadConsistency};
 
 use super::RequestStatus;
 use crate::connection::Connection;
 use crate::connection::replies::WriteResults;
 use crate::connection::runs::run::Route;
+use crate::node_view::NodeView;
 
 const OVERDUE: &str = "TRYAGAIN other scripts, or writes to its keys, have kept the script from \
                        running: the command was not done";
@@ -61,13 +62,12 @@ impl Connection {
         let follows_message = self.runs.iter().take(at).any(|run| run.next_publication().is_some());
         self.runs.jobs += 1;
         let caller = Caller::new(&self.state, self.runs.jobs);
-        let sees_undrained = self.sees_undrained(self.runs.at(at));
         let run = self.runs.at_mut(at);
         if run.steps().is_empty() && (run.has_scripts() || run.unanswered().is_empty()) {
             return None;
         }
         let own_message = run.next_publication().filter(|at| *at < run.unanswered_shapes().len());
-        let job = Job::new(run.take_steps(), run.consistency(sees_undrained), caller);
+        let job = Job::new(run.take_steps(), run.consistency(), caller);
         Some(Job {
             is_transaction: run.scripts.watched.is_some(),
             watched: run.scripts.watched.clone().unwrap_or_default(),
@@ -77,6 +77,14 @@ impl Connection {
             publish_barrier: if follows_message { Some(0) } else { own_message },
             ..job
         })
+    }
+
+    /// Lets the strong job of the run at position `at` see the client's own eventual writes.
+    pub(crate) fn show_undrained(&self, view: &impl NodeView, at: usize, job: &mut Job) {
+        if job.consistency == ReadConsistency::Strong && self.sees_undrained(view, self.runs.at(at))
+        {
+            job.consistency = ReadConsistency::Update;
+        }
     }
 
     /// Writes the replies of a job that has ended. `leader` is the current leader, if known.

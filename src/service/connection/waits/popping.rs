@@ -104,7 +104,8 @@ impl PopWait {
                 let was_in_vain = mem::take(&mut conn.has_polled_in_vain);
                 // As any write, the pop must not overtake the eventual writes that its client has
                 // seen: it would take an element from a deleted list, and so revive that list.
-                if (is_sure || conn.has_stamped) && !self.pop.only_reads() {
+                let has_undrained = view.store().slots.overlaid() > 0;
+                if has_undrained && (is_sure || conn.has_stamped) && !self.pop.only_reads() {
                     match with_undrained(conn, view, self.pop.command.clone()) {
                         Ok(commands) if commands.len() == self.pop.command.len() => {}
                         Ok(commands) => {

@@ -32,6 +32,7 @@ impl JobWait {
             Some(job) => Job { after: None, handle: JobHandle::default(), ..*job },
             None => {
                 let mut job = conn.take_job();
+                conn.show_undrained(view, 0, &mut job);
                 self.is_forwarded = !is_served(view, &mut job);
                 job
             }

@@ -37,7 +37,7 @@ impl WriteWait {
         view: &impl NodeView,
         commands: Bytes,
     ) -> (WriteWait, Option<Next>) {
-        let sees_undrained = conn.sees_undrained(conn.run());
+        let sees_undrained = conn.sees_undrained(view, conn.run());
         view.count(RunKind::Write);
         // Track the keys before the run enters the log, or a change right after its reads would be
         // missed.

@@ -139,14 +139,13 @@ impl Run {
         self.scripts.bytes += len;
     }
 
-    /// The consistency with which the run's job reads. `sees_undrained` is true if the job must see
-    /// the node's eventual writes that are not in the log yet.
-    pub fn consistency(&self, sees_undrained: bool) -> ReadConsistency {
+    /// The consistency with which the run's job reads.
+    pub fn consistency(&self) -> ReadConsistency {
         match self.route {
             Route::ReadLocal => ReadConsistency::Local,
             // Only a piggybacked script on its own route is a section.
             _ if self.section.is_some() && self.is_step_next() => ReadConsistency::Local,
-            _ if sees_undrained => ReadConsistency::Update,
+            _ if self.is_eventual() => ReadConsistency::Update,
             _ => ReadConsistency::Strong,
         }
     }
