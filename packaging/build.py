@@ -2,6 +2,7 @@
 """Builds a tarball, a Debian package, a Python wheel and npm packages around one program.
 
 Needs Linux, Python 3.11, Cargo, binutils and dpkg-dev. Compiling the program also needs micromamba.
+A profile-guided build also needs redis-benchmark, and rustup's llvm-tools or the path LLVM_PROFDATA.
 Packages for another processor also need micromamba, Rust's target for it, and qemu-user.
 """
 
@@ -23,6 +24,8 @@ import tomllib
 import zipfile
 from dataclasses import dataclass
 from pathlib import Path
+
+import training
 
 ROOT = Path(__file__).resolve().parent.parent
 PACKAGING = ROOT / "packaging"
@@ -103,18 +106,29 @@ def install_toolchain(machine: str) -> dict[str, str]:
     }
 
 
-def compile_program(machine: str) -> Path:
+def compile_program(machine: str, profile_flag: str = "") -> Path:
     folder = ROOT / "target/portable"
     command = ["cargo", "build", "--release", "--locked", f"--target-dir={folder}"]
-    if machine != HOST:
+    environment = os.environ | install_toolchain(machine)
+    if profile_flag:
+        environment["CARGO_ENCODED_RUSTFLAGS"] = "\x1f".join([*os.environ.get("RUSTFLAGS", "").split(), profile_flag])
+    # With a target, Cargo keeps the flags away from build scripts and macros.
+    if machine != HOST or profile_flag:
         target = rust_target(machine)
         library = output(os.environ.get("RUSTC", "rustc"), "--print=target-libdir", f"--target={target}")
         if not Path(library.strip()).is_dir():
             sys.exit(f"Rust lacks its library for {machine}. Run: rustup target add {target}")
         command.append(f"--target={target}")
         folder /= target
-    subprocess.check_call(command, cwd=ROOT, env=os.environ | install_toolchain(machine))
+    subprocess.check_call(command, cwd=ROOT, env=environment)
     return folder / "release/nodesync"
+
+
+def compile_profile_guided() -> Path:
+    """Compiles the program twice: first to count its branches under load, and then with those counts."""
+    profdata, profile = training.find_profdata(), ROOT / "target/portable/nodesync.profdata"
+    training.train(compile_program(HOST, "-Cprofile-generate"), profdata, profile)
+    return compile_program(HOST, f"-Cprofile-use={profile}")
 
 
 def launcher(program: Path, machine: str) -> list[str | Path]:
@@ -307,7 +321,9 @@ def write(files: Files, folder: Path) -> None:
 def read_arguments() -> argparse.Namespace:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--machine", choices=MACHINE_NAMES, default=HOST, help="the processor; default: this one")
-    parser.add_argument("--program", type=Path, help="package this program instead of compiling one")
+    source = parser.add_mutually_exclusive_group()
+    source.add_argument("--program", type=Path, help="package this program instead of compiling one")
+    source.add_argument("--profile-guided", action="store_true", help="optimize by a training run; compiles twice")
     parser.add_argument("--local", action="store_true", help=f"accept a program that needs more than glibc {GLIBC}")
     parser.add_argument("--out", type=Path, default=ROOT / "target/packages", help="default: target/packages")
     args = parser.parse_args()
@@ -315,6 +331,8 @@ def read_arguments() -> argparse.Namespace:
         sys.exit(f"packages can only be built on Linux, on {' or '.join(MACHINE_NAMES)}")
     if args.machine != HOST and args.local:
         parser.error("--local is for systems like this one, so it allows no other --machine")
+    if args.machine != HOST and args.profile_guided:
+        parser.error("--profile-guided runs the program under load, so it allows no other --machine")
     if args.machine != HOST and not shutil.which(f"qemu-{args.machine}"):
         sys.exit(f"qemu-{args.machine} is missing, under which the program writes its man pages. Install qemu-user.")
     return args
@@ -325,7 +343,10 @@ def main() -> None:
     # The folders of the Debian package keep the permissions with which they are created.
     os.umask(0o022)
 
-    program = args.program.resolve() if args.program else compile_program(args.machine)
+    if args.program:
+        program = args.program.resolve()
+    else:
+        program = compile_profile_guided() if args.profile_guided else compile_program(args.machine)
     nodesync = launcher(program, args.machine)
     if output(*nodesync, "--version").split()[:2] != ["nodesync", VERSION]:
         sys.exit(f"{program} is not nodesync {VERSION}")
