@@ -67,6 +67,7 @@ mod time_series;
 mod timing;
 mod top_k;
 
+pub use keys::memory_usage_of;
 pub use operation::*;
 pub use polls::Poll;
 pub use timing::{Fingerprint, TIMED_TRANSACTION_BYTES};

@@ -15,7 +15,7 @@ pub use del::{Del, Exists};
 pub use dump::{Dump, DumpUpTo, Restore};
 pub use expire::{Expire, Ttl};
 pub use key_range::KeyRange;
-pub use object::{ENCODING_REPLY, MEMORY_USAGE_REPLY, ObjectFreq, Type};
+pub use object::{ENCODING_REPLY, MEMORY_USAGE_REPLY, ObjectFreq, Type, memory_usage_of};
 pub use rename::Move;
 pub use scan::{DbSize, InDatabase, Keys, RandomKey, Scan};
 

@@ -174,15 +174,19 @@ fn memory_usage(args: Args<'_>) -> Parsed<'_> {
     parsed(Get { key: args.at(2) }, MEMORY_USAGE_REPLY)
 }
 
+/// The bytes that MEMORY USAGE reports for the record of this share. Reads no disk.
+pub fn memory_usage_of(share: &Value) -> u64 {
+    // The figure must not depend on where the value lives.
+    let bytes = (share.record_bytes() + share.record().cold_bytes()) as u64;
+    // The memory of a value is the same at each level, whatever the limit counts.
+    bytes.saturating_sub(share.record().weight_discount().at(Level::NEWEST.rules()))
+}
+
 /// The reply to MEMORY USAGE.
 pub const MEMORY_USAGE_REPLY: ReplyShape =
     ReplyShape::Portable(PortableShape::MemoryUsage, |outcome| match outcome {
         Outcome::Value(value) | Outcome::Object(value) => {
-            // The reply must not depend on where the value lives.
-            let bytes = value.record_bytes() + value.record().cold_bytes();
-            // The memory of a value is the same at each level, whatever the limit counts.
-            let bytes = bytes as u64 - value.record().weight_discount().at(Level::NEWEST.rules());
-            Reply::Integer(i64::try_from(bytes).unwrap_or(i64::MAX))
+            Reply::Integer(i64::try_from(memory_usage_of(&value)).unwrap_or(i64::MAX))
         }
         outcome => Reply::of(outcome),
     });

@@ -15,9 +15,9 @@ use std::time::{Duration, Instant};
 
 use nodesync_base::rng::Rng;
 use nodesync_base::types::groups::SlotSet;
-use nodesync_base::types::{Database, KeyType, Level, Record, Users};
-use nodesync_commands::Records;
+use nodesync_base::types::{Database, KeyType, Record, Users};
 use nodesync_commands::table::{Args, Reply};
+use nodesync_commands::{Records, memory_usage_of};
 use nodesync_protocol::admission::{AdmissionError, admit};
 use nodesync_protocol::{AclUser, ConnState, DenialReason};
 use serde_json::{Value, json};
@@ -255,8 +255,7 @@ impl SampledKey {
     /// Describes a record, which may be the stub of a cold value. Reads no disk.
     fn of(name: &[u8], record: &Record) -> SampledKey {
         let cold_bytes = record.cold_bytes() as u64;
-        let bytes = record.plain().share_key().record_bytes() as u64 + cold_bytes;
-        let bytes = bytes.saturating_sub(record.weight_discount().at(Level::NEWEST.rules()));
+        let bytes = memory_usage_of(&record.plain().share_key());
         let size = KeySizes { keys: 1, bytes, cold_bytes: cold_bytes.min(bytes) };
         SampledKey { name: name.to_vec(), key_type: record.key_type(), size }
     }
