@@ -66,7 +66,7 @@ function openRelay(names) {
 const RELAYED_EVENTS = {
   history: (node, data) => recall(node, JSON.parse(data)),
   state(node, data) {
-    Object.assign(node, { isRelayed: true, needsRelay: true, heard: performance.now() });
+    Object.assign(node, { isRelayed: true, heard: performance.now() });
     receiveView(node, JSON.parse(data));
   },
   message(node, data) {

@@ -39,8 +39,6 @@ interface PageNode {
   refused: boolean;
   refused_at: number;
   isRelayed: boolean;
-  /** True if its latest figures were relayed, even if the relay has ended since. */
-  needsRelay: boolean;
   isFar?: boolean;
 }
 
