@@ -109,9 +109,6 @@ def install_toolchain(machine: str) -> dict[str, str]:
 def compile_program(machine: str, profile_flag: str = "") -> Path:
     folder = ROOT / "target/portable"
     command = ["cargo", "build", "--release", "--locked", f"--target-dir={folder}"]
-    environment = os.environ | install_toolchain(machine)
-    if profile_flag:
-        environment["CARGO_ENCODED_RUSTFLAGS"] = "\x1f".join([*os.environ.get("RUSTFLAGS", "").split(), profile_flag])
     # With a target, Cargo keeps the flags away from build scripts and macros.
     if machine != HOST or profile_flag:
         target = rust_target(machine)
@@ -120,6 +117,9 @@ def compile_program(machine: str, profile_flag: str = "") -> Path:
             sys.exit(f"Rust lacks its library for {machine}. Run: rustup target add {target}")
         command.append(f"--target={target}")
         folder /= target
+    environment = os.environ | install_toolchain(machine)
+    if profile_flag:
+        environment["CARGO_ENCODED_RUSTFLAGS"] = "\x1f".join([*os.environ.get("RUSTFLAGS", "").split(), profile_flag])
     subprocess.check_call(command, cwd=ROOT, env=environment)
     return folder / "release/nodesync"
 
