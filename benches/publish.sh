@@ -58,19 +58,13 @@ done
 
 # The rows that the manual leaves out, because it must stay short. Scripts that know SKIP_ROWS do not measure them.
 declare -A left_out=(
-    [costs]='eventual'
-    [threads]='eventual'
     [transactions]='transfer script, 1'
     [memory]='of 100 '
-    [series]='constant|series of 1 |std.p|twa'
     [applications]='PX|MSET|LRANGE|HGETALL|GET, 1 KB|100,000 keys'
     [fronts]='context switches'
     [tiering]='without tiering|tiering has|disk reads'
-    [search]='EF_RUNTIME|longest wait|10 % match|the restart|until idle|key is served|HNSW: memory|build of the index|of a vector|tags and number'
-    [ranges]='reversed'
     [modes]='p99'
     [groups]='1 client'
-    [profile]='SET, 1 KB|PX|MSET|LRANGE|HGETALL'
 )
 
 # ---- measure ----
