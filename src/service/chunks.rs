@@ -9,6 +9,7 @@ use std::collections::VecDeque;
 use std::mem;
 
 use nodesync_base::types::{Unknown, Unserved, Write};
+use nodesync_store::Store;
 
 /// The unsent chunks of one request, and the results of its finished chunks.
 #[derive(Debug)]
@@ -19,10 +20,6 @@ pub(super) struct Chunked<Chunk, Item> {
     is_under_way: bool,
     results: Vec<Item>,
 }
-
-/// Eventual writes that wait for their stamps (versions). The result of a write is true if it has
-/// deleted a key.
-pub(super) type StampChunks = Chunked<Vec<Write>, bool>;
 
 impl<Chunk, Item> Chunked<Chunk, Item> {
     /// A request of which no chunk is sent yet.
@@ -63,19 +60,88 @@ impl<Chunk, Item> Chunked<Chunk, Item> {
     }
 }
 
+/// Eventual writes that wait for their stamps (versions).
+#[derive(Debug)]
+pub(super) struct StampChunks {
+    /// The result of a write is true if it has deleted a key.
+    chunks: Chunked<Vec<Write>, bool>,
+    /// The results that the chunk in flight would have had when it was sent.
+    expected: Vec<bool>,
+}
+
 impl StampChunks {
     /// Cuts eventual writes into chunks, so that a million keys do not hold the replica's lock for
     /// long.
     pub fn of_writes(writes: Vec<Write>, writes_max: usize) -> StampChunks {
-        if writes.len() <= writes_max {
-            return Chunked::new([writes]);
-        }
-        Chunked::new(writes.chunks(writes_max).map(<[Write]>::to_vec))
+        let chunks = if writes.len() <= writes_max {
+            Chunked::new([writes])
+        } else {
+            Chunked::new(writes.chunks(writes_max).map(<[Write]>::to_vec))
+        };
+        StampChunks { chunks, expected: Vec::new() }
+    }
+
+    /// Takes the next chunk.
+    pub fn send(&mut self, store: &Store) -> Vec<Write> {
+        let chunk = self.chunks.send().expect("the last chunk ends the run");
+        // The log can apply a deletion before its stamp is back, and the key then looks as if it
+        // had never existed.
+        self.expected = store.overlays().would_delete(&chunk);
+        chunk
+    }
+
+    /// Takes the results of the chunk in flight. Returns all results after the last chunk.
+    pub fn done(&mut self, existed: &[Option<bool>]) -> Option<Vec<bool>> {
+        let expected = mem::take(&mut self.expected);
+        let results = existed.iter().enumerate();
+        self.chunks.done(results.map(|(at, existed)| existed.unwrap_or_else(|| expected[at])))
+    }
+
+    /// The reason for the client if the chunk in flight has failed.
+    pub fn broken_off(&self, unserved: Unserved) -> Unserved {
+        self.chunks.broken_off(unserved)
     }
 
     /// The memory of the writes without a stamp, and of the results.
     pub fn own_bytes(&self) -> usize {
-        let writes: usize = self.first.iter().chain(&self.rest).map(Vec::len).sum();
-        writes * size_of::<Write>() + self.results.capacity()
+        let Chunked { first, rest, results, .. } = &self.chunks;
+        let writes: usize = first.iter().chain(rest).map(Vec::len).sum();
+        writes * size_of::<Write>() + results.capacity() + self.expected.capacity()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use nodesync_base::types::{MemoryLimit, Version};
+    use nodesync_commands::{Command, Merge};
+    use nodesync_store::Writer;
+    use nodesync_store::testing::requests::apply;
+
+    use super::*;
+
+    #[test]
+    fn deletions_count_their_keys_also_if_the_log_overtakes_their_stamps() {
+        let unstamped = |(key, has_value): (&str, bool)| {
+            Write::new(Version::default(), key.as_bytes(), has_value.then_some(b"v"))
+        };
+        let merge = |writer: &mut Writer, write: &Write| {
+            apply(writer, Command::Merge(Merge { write: write.clone() }).to_vec(), MemoryLimit::NONE);
+        };
+        let writes =
+            [("old", false), ("new", false), ("new", true), ("new", false), ("old", false)];
+        for applied_first in 0..=writes.len() {
+            let mut writer = Writer::new();
+            let store = writer.store();
+            merge(&mut writer, &unstamped(("old", true)).stamped(Version(1 << 30)));
+
+            let mut chunks = StampChunks::of_writes(writes.map(unstamped).into(), 100);
+            let sent = chunks.send(&store).into_iter().zip(0..);
+            let stamped: Vec<Write> =
+                sent.map(|(write, nth)| write.stamped(Version(1 << 40).plus(nth))).collect();
+            stamped[..applied_first].iter().for_each(|write| merge(&mut writer, write));
+
+            let counted = chunks.done(&store.overlays().put(&stamped));
+            assert_eq!(counted.unwrap(), [true, false, false, true, false], "{applied_first}");
+        }
     }
 }

@@ -50,8 +50,9 @@ pub enum Answer {
     /// The eventual writes have their stamps (versions), and are in this node's overlay: its table
     /// of acknowledged writes that the log lacks so far.
     Stamped {
-        /// For each write, in order: whether it has deleted a key that existed.
-        existed: Vec<bool>,
+        /// For each write, in order: whether it has deleted a key that existed. `None` if the write
+        /// has reached the store before this answer, so that the store cannot tell any more.
+        existed: Vec<Option<bool>>,
         /// The node that stamped them.
         by: Option<NodeId>,
     },
@@ -95,8 +96,8 @@ pub enum ClientAnswer<'a> {
     Outcomes(Vec<Outcome>, Index),
     /// This node's overlay has the client's eventual writes.
     Stamped {
-        /// For each write of this client, in order: whether it has deleted a key that existed.
-        existed: &'a [bool],
+        /// This client's part of the list in [`Answer::Stamped`].
+        existed: &'a [Option<bool>],
         /// The node that stamped them.
         by: Option<NodeId>,
     },

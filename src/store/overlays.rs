@@ -2,7 +2,7 @@
 //! the log.
 
 use std::array;
-use std::collections::{BTreeMap, HashSet};
+use std::collections::{BTreeMap, HashMap, HashSet};
 
 use nodesync_base::types::{Database, Record, Version, Write};
 use nodesync_base::values::cold;
@@ -62,11 +62,13 @@ impl<'a> Overlays<'a> {
     /// Puts stamped writes into the overlay, one after the other, each only if it is newer than its
     /// key's newest record: a copy of a write that the log has applied leaves nothing behind.
     /// Returns for each write whether it deletes a key that existed just before it, as eventual
-    /// readers see it.
+    /// readers see it. That is `None` for a deletion that the log or a peer has brought first,
+    /// because the key's earlier state is gone: [`Overlays::would_delete`] finds it in time.
     ///
     /// Each write becomes visible by itself, also where several came from one command.
-    pub fn put(&self, writes: &[Write]) -> Vec<bool> {
+    pub fn put(&self, writes: &[Write]) -> Vec<Option<bool>> {
         let mut existed = Vec::with_capacity(writes.len());
+        let last = writes.last().map(Write::version).unwrap_or_default();
         let prefetcher = Prefetcher::new(self.slots, self.published);
         for group in writes.chunks(GROUP) {
             let places = array::from_fn(|at| Some(slot_of(group.get(at)?.key())));
@@ -78,9 +80,25 @@ impl<'a> Overlays<'a> {
                 prefetcher.prefetch_slots(&places);
             }
             let placed = group.iter().zip(places.into_iter().flatten());
-            existed.extend(placed.map(|(write, place)| self.put_one(write, place)));
+            existed.extend(placed.map(|(write, place)| self.put_one(write, place, last)));
         }
         existed
+    }
+
+    /// For each of these unstamped writes, whether it would delete a key if they were all put now.
+    /// The list is empty if there is no deletion among them.
+    pub fn would_delete(&self, writes: &[Write]) -> Vec<bool> {
+        if writes.iter().all(Write::has_value) {
+            return Vec::new();
+        }
+        let is_live = |key| self.newest(key).is_some_and(|it| it.is_live(self.published.time()));
+        let mut has_value = HashMap::with_capacity(writes.len());
+        let mut deletes = Vec::with_capacity(writes.len());
+        for write in writes {
+            let earlier = has_value.insert(write.key(), write.has_value());
+            deletes.push(!write.has_value() && earlier.unwrap_or_else(|| is_live(write.key())));
+        }
+        deletes
     }
 
     /// True if it matters whether the key of a write exists: DEL counts such keys, and an order of
@@ -89,7 +107,8 @@ impl<'a> Overlays<'a> {
         !write.has_value() || self.slots.key_orders().are_used()
     }
 
-    fn put_one(&self, write: &Write, place: usize) -> bool {
+    /// Puts one write of a request whose last write has the version `last`.
+    fn put_one(&self, write: &Write, place: usize, last: Version) -> Option<bool> {
         let (key, version) = (write.key(), write.version());
         let mut slot = self.slots[place].write();
         let floor = self.published.floor_of(database_of(place));
@@ -98,12 +117,13 @@ impl<'a> Overlays<'a> {
         let deletes = existed && !write.has_value();
         // Last writer wins; for a key without a record the floor decides. An equal version is the
         // same write: it came before, or the log has applied it already.
-        let is_superseded = slot.base.supersedes(key, version, floor)
-            || slot.overlay.get(key).is_some_and(|held| version <= held.version());
+        let is_applied = slot.base.supersedes(key, version, floor);
+        let held = slot.overlay.get(key).map(Record::version).filter(|held| version <= *held);
         // While the cluster follows a source the log drops the write, and may have done so already.
-        if is_superseded || self.following.is_following() {
+        if is_applied || held.is_some() || self.following.is_following() {
             self.slots.overlay_count().note_superseded(self.published.applied() + 1);
-            return deletes;
+            let came_before = is_applied || held.is_some_and(|held| held <= last);
+            return (write.has_value() || !came_before).then_some(deletes);
         }
         let replaced = slot.overlay.put(write.clone());
         if self.slots.key_orders().are_used() && existed != write.has_value() {
@@ -116,7 +136,7 @@ impl<'a> Overlays<'a> {
         }
         drop(slot);
         drop(replaced);
-        deletes
+        Some(deletes)
     }
 
     /// The record that an eventual read of a key finds, a tombstone too.

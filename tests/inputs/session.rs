@@ -535,7 +535,7 @@ impl FakeNode<'_> {
         // The encoded form of each write is a few bytes longer than its request.
         let len: usize = writes.iter().map(|write| write.encoded_len() - 13).sum();
         self.check_batch(0, len);
-        let existed = writes.iter().map(|write| digest(write.key()).is_multiple_of(2)).collect();
+        let existed = writes.iter().map(|it| Some(digest(it.key()).is_multiple_of(2))).collect();
         Answer::Stamped { existed, by: Some(NodeId(5003)) }
     }
 

@@ -246,7 +246,7 @@ impl FakeNode {
                 "only the stamping node gives a version"
             );
             if self.refuse.is_none() {
-                existed.push(self.store.borrow_mut().stamp(write));
+                existed.push(Some(self.store.borrow_mut().stamp(write)));
             }
         }
         self.note(Action::Stamp(writes.to_vec()));

@@ -608,7 +608,7 @@ fn answer_of(outcomes: Vec<Outcome>, form: RequestKind) -> Answer {
         }
         (Some(_), RequestKind::Stamp) => Answer::Unserved(Unknown::Partly.into()),
         (None, RequestKind::Stamp) => {
-            let existed = outcomes.iter().map(|outcome| *outcome == Outcome::Integer(1)).collect();
+            let existed = outcomes.iter().map(|it| Some(*it == Outcome::Integer(1))).collect();
             Answer::Stamped { existed, by: None }
         }
         (_, RequestKind::Write(entry)) => Answer::Outcomes(outcomes, entry),

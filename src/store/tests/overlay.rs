@@ -17,7 +17,7 @@ fn newest(store: &Store, key: &[u8]) -> Outcome {
 }
 
 #[test]
-fn an_put_write_is_seen_by_eventual_readers_alone_until_it_is_drained() {
+fn a_put_write_is_seen_by_eventual_readers_alone_until_it_is_drained() {
     let mut writer = Writer::new();
     let store = writer.store();
     apply(&mut writer, set(b"b", b"base"));
@@ -28,7 +28,8 @@ fn an_put_write_is_seen_by_eventual_readers_alone_until_it_is_drained() {
         write(b"a", Some(b"2"), at + 3),
         write(b"c", None, at + 4),
     ];
-    assert_eq!(store.overlays().put(&writes), [false, true, false, false]);
+    assert_eq!(store.overlays().would_delete(&writes), [false, true, false, false]);
+    assert_eq!(store.overlays().put(&writes), [false, true, false, false].map(Some));
     assert_eq!(store.slots.overlaid(), 3);
     assert_eq!(newest(&store, b"a"), value(b"2"));
     assert_eq!(newest(&store, b"b"), Outcome::Nil);
@@ -85,13 +86,13 @@ fn a_write_that_is_superseded_already_leaves_nothing_in_the_overlay() {
     let store = writer.store();
     let drained = [write(b"a", Some(b"1"), 100), write(b"b", None, 100)];
     merge(&mut writer, &drained);
-    assert_eq!(store.overlays().put(&drained), [false, false]);
+    assert_eq!(store.overlays().put(&drained), [Some(false), None]);
     assert_eq!(store.slots.overlaid(), 0);
     store.overlays().put(&[write(b"a", Some(b"3"), 300)]);
-    assert_eq!(store.overlays().put(&[write(b"a", None, 200)]), [true]);
+    assert_eq!(store.overlays().put(&[write(b"a", None, 200)]), [Some(true)]);
     assert_eq!(newest(&store, b"a"), value(b"3"));
     checkpoint(&mut writer, 500);
-    assert_eq!(store.overlays().put(&[write(b"none", Some(b""), 500)]), [false]);
+    assert_eq!(store.overlays().put(&[write(b"none", Some(b""), 500)]), [Some(false)]);
     assert_eq!(newest(&store, b"none"), Outcome::Nil);
     assert_eq!(store.slots.overlaid(), 1);
 }
@@ -320,7 +321,10 @@ impl Model {
                     let put = (*value, Version(*version));
                     let one = writes(&[(*key, put)].into());
                     let deletes = value.is_none() && self.newest(*key).is_some();
-                    assert_eq!(writer.store().overlays().put(&one), [deletes]);
+                    let came_before = put.1 <= self.known(*key)
+                        || self.over.get(key).is_some_and(|(_, at)| *at == put.1);
+                    let expected = (value.is_some() || !came_before).then_some(deletes);
+                    assert_eq!(writer.store().overlays().put(&one), [expected]);
                     let known = self.over.get(key).map_or(self.known(*key), |(_, at)| *at);
                     if put.1 > known {
                         self.over.insert(*key, put);

@@ -211,12 +211,13 @@ fn a_thread_reads_its_own_write_while_it_moves_from_the_overlay_to_the_base() {
                     let text = round.to_string();
                     let value = (round % 7 != 0).then_some(text.as_bytes());
                     let write = write(key, value, version);
+                    let expected = store.overlays().would_delete(slice::from_ref(&write)).pop();
                     // Half of the writes may be applied before they are put into the overlay.
                     if round % 2 == 0 {
                         drain.send(write.clone()).unwrap();
                     }
                     let deletes = store.overlays().put(slice::from_ref(&write))[0];
-                    assert!(deletes == value.is_none() || round % 2 == 0, "{round}");
+                    assert_eq!(deletes.or(expected).unwrap(), value.is_none(), "{round}");
                     let found = store.read_newest(&Command::Get(Get { key }));
                     let expected = value.map_or(Outcome::Nil, |v| Outcome::Value(v.into()));
                     assert_eq!(found, expected, "{round}");

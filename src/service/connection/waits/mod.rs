@@ -134,9 +134,7 @@ impl Wait {
             Wait::Read(read) => read.poll(conn, view),
             Wait::Write(write) => write.poll(conn, view),
             Wait::Poll(poll) => poll.poll(conn, view),
-            Wait::Stamp(chunks) => {
-                Some(Next::Ask(Request::Stamp(chunks.send().expect("the last chunk ends the run"))))
-            }
+            Wait::Stamp(chunks) => Some(Next::Ask(Request::Stamp(chunks.send(view.store())))),
             Wait::Job(job) => job.poll(conn, view),
             Wait::NodeRequest(_) => self.begin_node_request(conn, view),
             Wait::Level => admission::await_level(conn, view),

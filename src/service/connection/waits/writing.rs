@@ -254,7 +254,7 @@ pub(super) fn take_stamps(
         conn.finish_stamp(Err(chunks.broken_off(answer.unserved())), None);
         return conn.done(view);
     };
-    let existed = chunks.done(existed.iter().copied())?;
+    let existed = chunks.done(existed)?;
     // Each stamped write counts as a change. Without a stamping node (`by`), the writes have
     // gone to another group's log instead. And a part of a run may not have changed each key
     // that the run writes.
