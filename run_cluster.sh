@@ -48,7 +48,7 @@ if "$target/release/nodesync" up --help >/dev/null 2>&1 &&
     has_release=yes profile=release
 fi
 binary=$target/$profile/nodesync
-up=(up --called run_cluster.sh --nodes "$nodes" --groups "$groups" --port "$base" --dir="$dir")
+up=(up --called run_cluster.sh --nodes "$nodes" --groups "$groups" --port "$base" --dir="$dir" ${clean:+--clean})
 # The program of an earlier build can name what is in the way, before the user has waited for this one.
 if "$binary" up --help >/dev/null 2>&1; then "$binary" "${up[@]}" --check; fi
 
@@ -69,4 +69,4 @@ if [[ $profile == release ]]; then
     mkdir -p "$target/quick" && ln -sf ../release/nodesync "$target/quick/nodesync"
 fi
 
-exec "$binary" "${up[@]}" ${sentinel:+--sentinel-port "$sentinel"} ${clean:+--clean} -- "$@"
+exec "$binary" "${up[@]}" ${sentinel:+--sentinel-port "$sentinel"} -- "$@"

@@ -22,6 +22,7 @@ use nodesync_node::health::GroupReport;
 use rustix::process::Signal;
 
 use crate::tools::exit::{IO, ToolError, USAGE, VIOLATION};
+use crate::tools::shell_word::in_quotes;
 use crate::tools::status::{ClusterView, ask};
 use crate::tools::table::{Column, table};
 use crate::tools::up::DEFAULT_DIR;
@@ -142,7 +143,12 @@ fn act(args: &ClusterArgs) -> Result<String, ToolError> {
 fn nodes_of(dir: Option<&Path>) -> Result<Vec<LocalNode>, ToolError> {
     let place = dir.unwrap_or(Path::new(DEFAULT_DIR));
     let error = match LocalNode::all(place) {
-        Ok(nodes) => return Ok(nodes),
+        Ok(nodes) => {
+            if dir.is_none() && nodes.iter().all(|node| node.process.is_none()) {
+                name_running_clusters();
+            }
+            return Ok(nodes);
+        }
         Err(error) => (USAGE, nothing_in(place, &error)),
     };
     if dir.is_some() {
@@ -152,12 +158,25 @@ fn nodes_of(dir: Option<&Path>) -> Result<Vec<LocalNode>, ToolError> {
         [] => Err(error),
         [only] => LocalNode::all(only).map_err(|error| (USAGE, nothing_in(only, &error))),
         several => {
-            let dirs: Vec<String> =
-                several.iter().map(|dir| format!("--dir {}", dir.display())).collect();
-            let text = format!("several clusters run here: name one with {}", dirs.join(" or "));
-            Err((USAGE, text))
+            Err((USAGE, format!("several clusters run here: name one with {}", dir_flags(several))))
         }
     }
+}
+
+/// Tells a user whose default directory is idle where clusters run. None of them is chosen instead:
+/// `kill` must not reach another cluster just because this one has stopped.
+fn name_running_clusters() {
+    let running = clusters_to_try();
+    if !running.is_empty() {
+        let flags = dir_flags(&running);
+        eprintln!("nodesync cluster: nothing runs in {DEFAULT_DIR}; did you mean {flags}?");
+    }
+}
+
+/// The flag for each of these directories, as alternatives.
+fn dir_flags(dirs: &[PathBuf]) -> String {
+    let flags = dirs.iter().map(|dir| format!("--dir {}", in_quotes(&dir.to_string_lossy())));
+    flags.collect::<Vec<_>>().join(" or ")
 }
 
 /// Starts the nodes with these names, none of which may run. Each is reported at once, so that an

@@ -18,6 +18,7 @@ use std::{env, fs};
 
 use clap::value_parser;
 use crossbeam_channel::Receiver;
+use nodesync_raft::wal::DataDir;
 
 use crate::stdio::print;
 use crate::tools::exit::{IO, ToolError, VIOLATION};
@@ -32,13 +33,15 @@ const SEARCH: Duration = Duration::from_millis(500);
 const ANSWER_MAX: Duration = Duration::from_secs(2);
 /// Time after which a cluster that is not ready gets a hint.
 const HINT_DELAY: Duration = Duration::from_secs(15);
+/// That time, if the flags leave out so many nodes that the cause is nearly certain.
+const LEFT_OUT_DELAY: Duration = Duration::from_secs(2);
 
 /// The directory of the cluster without `--dir`. `nodesync cluster` looks there first.
 pub(super) const DEFAULT_DIR: &str = "nodesync-data";
 
 const ABOUT: &str = "\
 Nodes listen on 127.0.0.1, and the one with the highest port leads. Ctrl-C stops every node of \
-DIR, also one that was started by hand.
+DIR, also one that was started by hand, but not the cluster of another `nodesync up`.
 
 Exit codes: 0 stopped; 1 a port or a directory is in use, or no node is left; 2 usage; 74 I/O; or \
 that of the first node that has failed";
@@ -107,6 +110,20 @@ impl UpArgs {
         self.dir.join(port.to_string())
     }
 
+    /// The ports after which something in the directory is named, ascending.
+    fn ports_in_dir(&self) -> Vec<u16> {
+        let entries = fs::read_dir(&self.dir).into_iter().flatten().flatten();
+        let mut ports: Vec<u16> =
+            entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok()).collect();
+        ports.sort_unstable();
+        ports
+    }
+
+    /// The id of the cluster or group whose data a node has, once that has been founded.
+    fn cluster_of(&self, port: u16) -> Option<u64> {
+        Some(DataDir::owner(&self.dir_of(port))?.1?.id)
+    }
+
     /// The file that holds the number of groups, if there are several.
     fn groups_file(&self) -> PathBuf {
         self.dir.join(format!("groups-{}", self.port))
@@ -142,6 +159,10 @@ pub fn run(args: &UpArgs) -> u8 {
 fn prepare(args: &UpArgs) -> Result<(), ToolError> {
     let failed =
         |path: &Path, error: io::Error| (VIOLATION, format!("{}: {error}", path.display()));
+    // The nodes would report a mistake too, but only after the deletion.
+    if args.clean {
+        obstacles::check_node_flags(args)?;
+    }
     fs::create_dir_all(&args.dir).map_err(|error| failed(&args.dir, error))?;
     for dir in args.ports().filter(|_| args.clean).map(|port| args.dir_of(port)) {
         match fs::remove_dir_all(&dir) {
@@ -198,16 +219,22 @@ fn wait_until_ready(
 ) -> Result<bool, ToolError> {
     let serves =
         |ports: RangeInclusive<u16>| ports.clone().all(|port| is_ready(port, *ports.end()));
-    let mut hint_at = Some(Instant::now() + HINT_DELAY);
+    let (delay, hint) = match obstacles::left_out(args) {
+        Some(hint) => (LEFT_OUT_DELAY, hint),
+        None => {
+            let dir = args.dir.display();
+            let hint =
+                format!("If {dir} was made with another --nodes or --port, use those, or --clean");
+            (HINT_DELAY, hint)
+        }
+    };
+    let mut hint_at = Some(Instant::now() + delay);
     while !(0..groups).all(|group| serves(args.ports_of(group))) {
         // No error: the nodes may be loading much data, or members may have been changed by hand.
         if hint_at.take_if(|at| *at <= Instant::now()).is_some() {
             // Now the routine lines may tell what the nodes wait for.
             print(nodes.output.release());
-            args.say(&format!(
-                "not ready yet. If {} was made with another --nodes, use that number, or --clean",
-                args.dir.display()
-            ));
+            args.say(&format!("not ready yet. {hint}"));
         }
         if nodes.count_running() < usize::from(groups * args.nodes) {
             return Err((VIOLATION, "a node has failed, see above".into()));
@@ -281,7 +308,7 @@ fn welcome(args: &UpArgs, nodes: &Nodes<'_>) -> String {
 
 Watch it in a browser: http://127.0.0.1:{base}/    Any Redis client works, too: redis-cli -p {base}
 
-Ctrl-C stops all nodes of {}. Their logs follow.
+Ctrl-C stops this cluster; its data stays in {}. The logs of its nodes follow.
 ",
         args.dir.display()
     )

@@ -1,12 +1,13 @@
 //! The processes that `nodesync up` starts: their start and their end.
 
+use std::env;
 use std::io::{self, IsTerminal};
 use std::os::unix::process::{CommandExt, ExitStatusExt};
+use std::path::Path;
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::sync::Arc;
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
-use std::{env, fs};
 
 use nodesync_base::platform::processes;
 use nodesync_node::config::MARK_ROUTINE;
@@ -62,20 +63,10 @@ impl<'a> Nodes<'a> {
 
     /// Starts the nodes of a group.
     pub fn start(&mut self, group: u16) -> io::Result<()> {
-        let (args, address) = (self.args, |port| format!("127.0.0.1:{port}"));
-        let is_set = |name| env::var_os(name).is_some_and(|value| !value.is_empty());
+        let args = self.args;
         for port in args.ports_of(group) {
             let mut command = Command::new(env::current_exe()?);
-            command.arg(port.to_string());
-            command.args(args.ports_of(group).filter(|other| *other != port).map(address));
-            command.arg("--dir").arg(args.dir_of(port));
-            if let Some(sentinel_port) = args.sentinel_port_of(port) {
-                command.arg("--sentinel-port").arg(sentinel_port.to_string());
-            }
-            if group > 0 {
-                command.arg("--extend").arg(address(args.port));
-            }
-            command.args(&args.flags).envs(SETTINGS.into_iter().filter(|(name, _)| !is_set(*name)));
+            add_settings(&mut command, args, port, &args.dir_of(port));
             command.env(MARK_ROUTINE, "yes");
             // The node writes into a pipe, so it cannot see that its lines end at a terminal.
             if io::stdout().is_terminal() && !is_set("NO_COLOR") {
@@ -109,13 +100,18 @@ impl<'a> Nodes<'a> {
         self.is_released
     }
 
-    /// The other processes that run nodes of the directory, also nodes that have joined.
+    /// The other processes that run nodes of the directory, also nodes that have joined. The
+    /// cluster of another `nodesync up` is left out, with its restarted nodes.
     fn by_hand(&mut self) -> Vec<u32> {
-        let entries = fs::read_dir(&self.args.dir).into_iter().flatten().flatten();
-        let ports = entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok());
-        let nodes = nodes_in(&self.args.dir, &ports.collect::<Vec<_>>());
-        let own = self.running();
-        nodes.into_iter().map(|(_, id)| id).filter(|id| !own.contains(id)).collect()
+        let (args, own) = (self.args, self.running());
+        let mut nodes = nodes_in(&args.dir, &args.ports_in_dir());
+        nodes.retain(|(_, id)| !own.contains(id));
+        let is_our_port = |port: u16| args.ports().contains(&port);
+        let of_other_up = nodes.extract_if(.., |(port, id)| !is_our_port(*port) && is_of_up(*id));
+        let theirs: Vec<u64> = of_other_up.filter_map(|(port, _)| args.cluster_of(port)).collect();
+        let is_theirs = |port| args.cluster_of(port).is_some_and(|id| theirs.contains(&id));
+        nodes.retain(|(port, _)| is_our_port(*port) || !is_theirs(*port));
+        nodes.into_iter().map(|(_, id)| id).collect()
     }
 
     /// The processes of the started nodes that still run. The system may have given the number of
@@ -154,6 +150,31 @@ impl<'a> Nodes<'a> {
     }
 }
 
+/// Adds the arguments and variables of the node with this port and data directory to a command.
+pub fn add_settings(command: &mut Command, args: &UpArgs, port: u16, dir: &Path) {
+    let (group, address) = ((port - args.port) / args.nodes, |port| format!("127.0.0.1:{port}"));
+    command.arg(port.to_string());
+    command.args(args.ports_of(group).filter(|other| *other != port).map(address));
+    command.arg("--dir").arg(dir);
+    if let Some(sentinel_port) = args.sentinel_port_of(port) {
+        command.arg("--sentinel-port").arg(sentinel_port.to_string());
+    }
+    if group > 0 {
+        command.arg("--extend").arg(address(args.port));
+    }
+    command.args(&args.flags).envs(SETTINGS.into_iter().filter(|(name, _)| !is_set(name)));
+}
+
+fn is_set(variable: &str) -> bool {
+    env::var_os(variable).is_some_and(|value| !value.is_empty())
+}
+
+/// True if a `nodesync up` has started this process: only it asks for marks in the log.
+fn is_of_up(process: u32) -> bool {
+    let mark = format!("{MARK_ROUTINE}=yes");
+    processes::environment(process).iter().any(|setting| *setting == *mark)
+}
+
 /// The exit code of a node that has failed, as a shell reports it. A killed node has not failed:
 /// killing nodes is what this cluster is for.
 fn failure(status: ExitStatus) -> Option<u8> {
@@ -176,7 +197,7 @@ fn wait_for(time: Duration, holds: impl Fn() -> bool) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use std::fs::File;
+    use std::fs::{self, File};
 
     use clap::{Args, FromArgMatches};
 

@@ -11,7 +11,8 @@ use std::thread::sleep;
 use std::time::{Duration, Instant, SystemTime};
 
 use crate::common::client::{Line, Reply, Resp};
-use crate::common::tool::{command, run, wait};
+use crate::common::cluster::contents;
+use crate::common::tool::{command, result_of, run, wait};
 use crate::common::{Port, SOON, binary, eventually, shared};
 use nodesync::wal::DataDir;
 use rustix::process::{Pid, Signal, kill_process, test_kill_process};
@@ -256,6 +257,84 @@ fn the_program_runs_a_cluster_without_the_script() {
     for flags in ["--nodes 0", "--groups 10", "--port 65534"] {
         assert_eq!(run(&format!("up --dir {} {flags}", dir.display())).0, Some(2), "{flags}");
     }
+}
+
+#[test]
+fn flags_that_do_not_fit_the_directory_are_named() {
+    let _shared = shared();
+    let mut place = Place::new();
+    let [low, middle, high] = [0, 1, 2].map(|at| place.ports[at].number);
+    assert!(place.ready().end(Signal::INT).success(), "{}", place.said());
+
+    place.flags = &["--nodes", "1"];
+    let mut script = place.script();
+    let advice = format!("use --port {low} --nodes 3");
+    eventually("it names the flags", SOON, || place.said().contains(&advice).then_some(()));
+    assert!(script.end(Signal::INT).success(), "{}", place.said());
+
+    place.flags = &["--nodes", "1", "--clean"];
+    assert!(place.ready().end(Signal::INT).success(), "{}", place.said());
+    place.flags = &[];
+    assert_eq!(wait(&mut place.script().0).code(), Some(2), "{}", place.said());
+    let clusters = format!("different clusters or groups: {low}, and {middle} {high}\n");
+    assert!(place.said().contains(&clusters), "{}", place.said());
+    place.flags = &["--clean"];
+    assert!(place.ready().end(Signal::INT).success(), "{}", place.said());
+}
+
+#[test]
+fn clean_deletes_nothing_before_all_is_checked() {
+    let _shared = shared();
+    let place = Place { flags: &["--nodes", "1"], ..Place::new() };
+    assert!(place.ready().end(Signal::INT).success(), "{}", place.said());
+    let (port, dir) = (place.ports[0].number, place.path("nodesync-data"));
+    let foreign = dir.join(place.ports[1].number.to_string());
+    fs::create_dir(&foreign).unwrap();
+    fs::write(foreign.join("photo"), "precious").unwrap();
+    let files = || [contents(&dir.join(port.to_string())), contents(&foreign)];
+    let before = files();
+    for (flags, complaint) in [
+        ("--nodes 2", "is not the directory of a node"),
+        ("--nodes 1 -- --maxmemroy 1gb", "--maxmemroy"),
+        ("--nodes 1 -- --preload /nowhere.rdb", "/nowhere.rdb"),
+        ("--nodes 1 -- --version", "no node starts"),
+    ] {
+        let (code, _, said) =
+            run(&format!("up --port {port} --dir {} --clean {flags}", dir.display()));
+        assert!(code == Some(1) && said.contains(complaint), "{flags}: {code:?} {said}");
+        assert!(files() == before, "{flags}");
+    }
+}
+
+#[test]
+fn two_clusters_in_one_directory_stop_separately() {
+    let _shared = shared();
+    let (place, other) = (Place { flags: &["--nodes", "1"], ..Place::new() }, Port::take_row(2));
+    let (mut first, dir) = (place.ready(), place.path("nodesync-data"));
+    let mut up =
+        command(&format!("up --nodes 2 --port {} --dir {}", other[0].number, dir.display()));
+    let _second = Running(up.stdout(File::create(place.path("second")).unwrap()).spawn().unwrap());
+    let said = || fs::read_to_string(place.path("second")).unwrap();
+    eventually("the second is ready", SOON, || said().contains("Ready: ").then_some(()));
+    for verb in ["kill", "start"] {
+        let (code, _, said) =
+            run(&format!("cluster --dir {} {verb} {}", dir.display(), other[0].number));
+        assert_eq!(code, Some(0), "{said}");
+    }
+    assert!(first.end(Signal::INT).success(), "{}", place.said());
+    for port in &other {
+        assert!(Line::connect(port.number).unwrap().ask("PING").is_ok());
+    }
+
+    // A user whose default directory is idle learns of the running cluster.
+    let elsewhere = tempfile::tempdir().unwrap();
+    let idle = elsewhere.path().join("nodesync-data/5000");
+    fs::create_dir_all(&idle).unwrap();
+    fs::write(idle.join("lock"), "").unwrap();
+    let output = command("cluster leader").current_dir(elsewhere.path()).output().unwrap();
+    let (code, _, said) = result_of(output);
+    let flag = format!("--dir '{}'", dir.canonicalize().unwrap().display());
+    assert!(code == Some(1) && said.contains(&flag), "{said}");
 }
 
 #[test]
