@@ -70,7 +70,10 @@ impl Denial {
             Denial::WrongPassword => {
                 "Check --user and --requirepass-file, or the login in the URL."
             }
-            Denial::PasswordUnexpected => "The node has no password: omit --requirepass-file.",
+            Denial::PasswordUnexpected => {
+                "The node has no password: omit --requirepass-file, or the password in the URL, \
+                 another flag or a variable."
+            }
             Denial::TlsRequired => "The node needs TLS: pass --tls-ca-cert-file FILE.",
             Denial::CertificateRequired => {
                 "The node needs a client certificate: pass --tls-cert-file and --tls-key-file."

@@ -18,20 +18,20 @@ mod print;
 mod session;
 mod shell;
 
-use std::io::{IsTerminal, Read, stdin, stdout};
+use std::io::{BufRead, IsTerminal, Read, stdin, stdout};
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::thread;
 
 use nodesync_client::Reply;
 use nodesync_node::config::CallError;
-use nodesync_protocol::split_words;
+use nodesync_protocol::framing::inline::unquote;
 
 use crate::stdio;
 use crate::tools::exit::{IO, ToolError, USAGE, VIOLATION};
 pub use args::CliArgs;
 use print::{Format, is_page, printed};
-use session::Session;
+use session::{Held, Session};
 
 /// What is wrong with a line that has no words.
 const UNBALANCED: &str = "a quote is not closed, or no space follows it";
@@ -88,22 +88,32 @@ fn repeat(args: &CliArgs, mut act: impl FnMut() -> Result<(), ToolError>) -> Res
 /// connection does.
 fn execute_lines(session: &mut Session, format: Format) -> Result<(), ToolError> {
     let mut failed = 0;
-    for (at, line) in stdin().lines().enumerate() {
-        let line = line.map_err(|error| (IO, error.to_string()))?;
-        let words = split_words(&line).ok_or((VIOLATION, UNBALANCED.to_owned()));
+    for (at, line) in stdin().lock().split(b'\n').enumerate() {
+        let line = line.map_err(|error| (IO, error.to_string()));
+        let words = line.and_then(|line| words_of(line).ok_or((VIOLATION, UNBALANCED.to_owned())));
         match words.and_then(|words| execute(session, &words, format)) {
             Err((VIOLATION, text)) => {
                 eprintln!("line {}: {text}", at + 1);
                 failed += 1;
             }
-            result => result?,
+            result => result.map_err(|(code, text)| (code, format!("line {}: {text}", at + 1)))?,
         }
+    }
+    if session.held() == Some(Held::Transaction) {
+        return Err((VIOLATION, "the input ends before EXEC: the transaction was not done".into()));
     }
     match failed {
         0 => Ok(()),
         1 => Err((VIOLATION, "a command has failed".into())),
         _ => Err((VIOLATION, format!("{failed} commands have failed"))),
     }
+}
+
+/// The words of a line, which may hold any bytes. `None` if its quotes are unbalanced.
+fn words_of(mut line: Vec<u8>) -> Option<Vec<Vec<u8>>> {
+    let mut spans = Vec::new();
+    unquote(&mut line, &mut spans)?;
+    Some(spans.into_iter().map(|span| span.of(&line).to_vec()).collect())
 }
 
 /// Executes a command and prints its reply.
@@ -118,9 +128,23 @@ fn execute(session: &mut Session, words: &[Vec<u8>], format: Format) -> Result<(
         Reply::Error(text) => Err((VIOLATION, CallError::reply(&text).to_string())),
         reply => {
             write(&shown(words, &reply, format));
-            Ok(())
+            match reply {
+                Reply::Array(replies) if words[0].eq_ignore_ascii_case(b"EXEC") => {
+                    check_transaction(&replies)
+                }
+                _ => Ok(()),
+            }
         }
     }
+}
+
+/// Fails if a command of a transaction has failed. EXEC itself succeeds then, and undoes nothing.
+fn check_transaction(replies: &[Reply]) -> Result<(), ToolError> {
+    let errors = (1..).zip(replies).filter_map(|(number, reply)| {
+        Some(format!("command {number} of the transaction: {}", reply.error()?))
+    });
+    let errors: Vec<String> = errors.collect();
+    if errors.is_empty() { Ok(()) } else { Err((VIOLATION, errors.join("; "))) }
 }
 
 /// The reply to these words as it is printed: a page of text as it is.

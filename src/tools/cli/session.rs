@@ -39,11 +39,11 @@ pub struct Session {
     connection: Option<Connection>,
     held: Option<Held>,
     /// The command that has chosen the session's consistency, for the next connection.
-    consistency: Option<Vec<Vec<u8>>>,
+    consistency: Option<Vec<String>>,
     /// The selected database, for the next connection.
     database: u32,
-    /// The database that the open transaction selects, if it is executed.
-    queued_database: Option<u32>,
+    /// The commands of the open transaction. They change the session only if EXEC runs them.
+    queued: Vec<Vec<String>>,
     /// Set when the user presses Ctrl-C.
     interrupted: Arc<AtomicBool>,
 }
@@ -59,7 +59,7 @@ impl Session {
             held: None,
             consistency: None,
             database,
-            queued_database: None,
+            queued: Vec::new(),
             interrupted,
         }
     }
@@ -144,7 +144,8 @@ impl Session {
             }
             let reply = connection.receive().map_err(|error| self.lost(&error))?;
             self.connection = Some(connection);
-            self.learn(words, &reply);
+            let texts = words.iter().map(|word| String::from_utf8_lossy(word.as_ref()));
+            self.learn(texts.map(String::from).collect(), &reply);
             return Ok(reply);
         }
         let text = format!(
@@ -248,36 +249,49 @@ impl Session {
     }
 
     /// Remembers what the next connection must know.
-    fn learn<W: AsRef<[u8]>>(&mut self, words: &[W], reply: &Reply) {
-        let texts = words.iter().map(|word| String::from_utf8_lossy(word.as_ref()));
-        let texts: Vec<String> = texts.map(String::from).collect();
-        let name = texts.first().map(|name| name.to_ascii_uppercase()).unwrap_or_default();
-        let is_done = reply.error().is_none();
-        match (name.as_str(), &texts[1..]) {
-            ("MULTI", _) if is_done => {
-                (self.held, self.queued_database) = (Some(Held::Transaction), None)
+    fn learn(&mut self, words: Vec<String>, reply: &Reply) {
+        if reply.error().is_some() {
+            return;
+        }
+        let is_queued = matches!(reply, Reply::Simple(text) if text == "QUEUED");
+        if is_queued && self.held == Some(Held::Transaction) {
+            return self.queued.push(words);
+        }
+        let Some((name, args)) = words.split_first() else { return };
+        match (name.to_ascii_uppercase().as_str(), args) {
+            ("MULTI", _) => (self.held, self.queued) = (Some(Held::Transaction), Vec::new()),
+            ("EXEC", _) if let Reply::Array(replies) = reply => {
+                for (words, reply) in std::mem::take(&mut self.queued).into_iter().zip(replies) {
+                    self.learn(words, reply);
+                }
             }
-            ("SELECT", [number]) if reply.is_ok() => self.database = number.parse().unwrap_or(0),
-            ("SELECT", [number]) if is_done => {
-                self.queued_database = number.parse().ok().or(self.queued_database);
+            ("SELECT", [number]) => self.database = number.parse().unwrap_or(0),
+            ("WATCH", _) if self.held.is_none() => self.held = Some(Held::Watch),
+            ("AUTH", [password]) => self.log_in_as(None, Some(password)),
+            ("AUTH", [user, password]) => self.log_in_as(Some(user), Some(password)),
+            ("HELLO", [version, options @ ..]) => {
+                self.options.resp3 = version == "3";
+                // The options are `AUTH user password` and `SETNAME name`, in any order.
+                let mut options = options.iter();
+                while let Some(option) = options.next() {
+                    let value = options.next();
+                    if option.eq_ignore_ascii_case("AUTH") {
+                        self.log_in_as(value, options.next());
+                    }
+                }
             }
-            ("EXEC", _) if matches!(reply, Reply::Array(_)) => {
-                self.database = self.queued_database.take().unwrap_or(self.database);
+            ("CONSISTENCY", [_]) => self.consistency = Some(words),
+            ("RESET", _) => {
+                (self.consistency, self.database, self.options.resp3) = (None, 0, false);
+                self.log_in_as(None, None);
             }
-            ("WATCH", _) if is_done && self.held.is_none() => self.held = Some(Held::Watch),
-            ("AUTH", [password]) if is_done => {
-                (self.options.user, self.options.password) = (None, Some(password.clone()));
-            }
-            ("AUTH", [user, password]) if is_done => {
-                self.options.user = Some(user.clone());
-                self.options.password = Some(password.clone());
-            }
-            ("CONSISTENCY", [_]) if is_done => {
-                self.consistency = Some(words.iter().map(|word| word.as_ref().to_vec()).collect());
-            }
-            ("RESET", _) => (self.consistency, self.database) = (None, 0),
             _ => {}
         }
+    }
+
+    /// Sets the login of the next connection.
+    fn log_in_as(&mut self, user: Option<&String>, password: Option<&String>) {
+        (self.options.user, self.options.password) = (user.cloned(), password.cloned());
     }
 }
 

@@ -1,7 +1,7 @@
 //! `nodesync cli` as a person, a script and a pipe use it; `top` and `doctor` beside it.
 
 use std::fs::File;
-use std::io::{Read, Write};
+use std::io::{BufRead, BufReader, Read, Write};
 use std::process::{Child, Command, Stdio};
 use std::sync::{Arc, Mutex};
 use std::thread;
@@ -42,6 +42,48 @@ fn commands_come_from_the_command_line_and_from_a_pipe() {
     assert!(errors.contains("line 3: ERR unknown command"), "{errors}");
     assert_eq!(piped("-x set a", b"1\n2"), done("OK\n"));
     assert_eq!(cli("get a"), done("1\n2\n"));
+
+    assert_eq!(piped("", b"set a \xff\xfe\r\nstrlen a"), done("OK\n2\n"));
+    assert_eq!(piped("", b"multi\nset a x\nexec\n"), done("OK\nQUEUED\nOK\n"));
+    for (text, complaint) in [
+        ("multi\nset a y\n", "the input ends before EXEC"),
+        ("multi\nget a\nincr a\nexec\n", "line 4: command 2 of the transaction: ERR value is not"),
+    ] {
+        let (code, _, errors) = piped("", text.as_bytes());
+        assert!(code == Some(1) && errors.contains(complaint), "{text}: {code:?} {errors}");
+    }
+}
+
+#[test]
+fn a_new_connection_logs_in_as_the_latest_user() {
+    let _shared = shared();
+    let cluster = Cluster::start(1, &[]);
+    let node = &cluster.nodes[0];
+    for user in ["ann", "bob"] {
+        assert!(node.resp().call(&["ACL", "SETUSER", user, "on", ">pw", "+@all"]).unwrap().is_ok());
+    }
+    for (lines, user) in [
+        ("hello 3 setname auth AUTH bob pw", "bob"),
+        ("hello 3 auth bob wrong", "ann"),
+        ("multi\nauth bob pw\nexec", "bob"),
+        ("multi\nauth bob pw\ndiscard", "ann"),
+        ("reset", "default"),
+    ] {
+        let mut cli = command(&format!("cli -p {}", node.port));
+        let mut child = cli.stdin(Stdio::piped()).spawn().unwrap();
+        let mut input = child.stdin.take().unwrap();
+        input.write_all(format!("auth ann pw\n{lines}\necho end\n").as_bytes()).unwrap();
+        let mut replies = BufReader::new(child.stdout.take().unwrap()).lines().map(Result::unwrap);
+        assert!(replies.any(|line| line == "end"), "{lines}");
+        let mut operator = node.resp();
+        operator.call(&["CLIENT", "KILL", "TYPE", "normal"]).unwrap();
+        let is_alone = || (operator.info("connected_clients") == "1").then_some(());
+        eventually("the connection is closed", SOON, is_alone);
+        input.write_all(b"acl whoami\n").unwrap();
+        drop(input);
+        assert_eq!(replies.next().as_deref(), Some(user), "{lines}");
+        wait(&mut child);
+    }
 }
 
 #[test]

@@ -161,6 +161,6 @@ fn a_remedy_follows_the_kind_of_an_error_and_not_the_words_that_it_quotes() {
     assert!(quoting.contains("unknown command") && !quoting.contains("--tls"), "{quoting}");
     for words in ["ping", "changes"] {
         let (_, _, denied) = run(&format!("{cli} --requirepass needless {words}"));
-        assert!(denied.contains("omit --requirepass-file"), "{denied}");
+        assert!(denied.contains("omit --requirepass-file, or the password in the URL"), "{denied}");
     }
 }
