@@ -6,6 +6,8 @@
 
 use std::str::FromStr;
 
+use nodesync_commands::table::Args;
+use nodesync_protocol::command::{Handler, find};
 use nodesync_protocol::{RequestKeys, split_words};
 
 /// What other load generators call the placeholders.
@@ -61,6 +63,24 @@ impl CommandTemplate {
             Some([Piece::Text(name)]) => String::from_utf8_lossy(name).to_ascii_uppercase(),
             _ => String::new(),
         }
+    }
+
+    /// True for a write that goes through the log in an eventual session too: all but blind ones.
+    pub fn is_always_strong(&self) -> bool {
+        self.writes && self.is_blind_write() != Some(true)
+    }
+
+    /// True if its result does not depend on stored values. `None` unless it is a store command.
+    fn is_blind_write(&self) -> Option<bool> {
+        let sample = |piece: &Piece| match piece {
+            Piece::Text(text) => text.clone(),
+            _ => b"1".to_vec(),
+        };
+        let words: Vec<Vec<u8>> =
+            self.words.iter().map(|word| word.iter().flat_map(sample).collect()).collect();
+        let (request, spans) = Args::join(&words)?;
+        let Handler::Store(parse) = find(words.first()?)?.handler else { return None };
+        Some(parse(Args::new(&request, &spans)).ok()?.command.is_blind_write())
     }
 
     /// Number of pieces of this kind.
@@ -151,6 +171,18 @@ mod tests {
         assert!(script.writes && script.words[1] == [text("return {KEYS[1]}")]);
         let empty: CommandTemplate = "SET {key} ''".parse().unwrap();
         assert_eq!(empty.words[2], []);
+    }
+
+    #[test]
+    fn only_blind_writes_can_be_eventual() {
+        let is_always_strong =
+            |line: &str| line.parse::<CommandTemplate>().unwrap().is_always_strong();
+        for line in ["INCR {key}", "SET {key} {value} NX", "EVAL 'return 1' 1 {key}"] {
+            assert!(is_always_strong(line), "{line}");
+        }
+        for line in ["set {key} {value} EX 1{random:9}", "DEL {key}", "HGET {key} field"] {
+            assert!(!is_always_strong(line), "{line}");
+        }
     }
 
     #[test]

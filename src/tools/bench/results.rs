@@ -214,6 +214,10 @@ pub fn csv(rows: &[ResultRow]) -> String {
 /// Remarks on the runs, a line each.
 pub fn notes(plan: &BenchPlan, outcomes: &[RunResult], names: &[String]) -> Vec<String> {
     let mut notes = Vec::new();
+    if plan.modes.contains(&SessionMode::Eventual) && plan.command.is_always_strong() {
+        let name = plan.command.name();
+        notes.push(format!("eventual: this {name} always goes through the log, like a strong one"));
+    }
     for (at, outcome) in outcomes.iter().enumerate() {
         let mut name = outcome.mode.name().to_string();
         if plan.rounds > 1 {
@@ -352,6 +356,15 @@ fn json_run(outcome: &RunResult, names: &[String]) -> String {
 mod tests {
     use super::*;
     use crate::tools::bench::args::tests::plan;
+
+    #[test]
+    fn an_eventual_figure_of_a_strong_write_gets_a_note() {
+        let notes = |flags: &str| notes(&plan(&format!("--spawn 1 {flags}")).unwrap(), &[], &[]);
+        let note = "eventual: this INCR always goes through the log, like a strong one";
+        assert_eq!(notes("--command 'INCR {key}'"), [note]);
+        assert!(notes("").is_empty());
+        assert!(notes("--command 'INCR {key}' --consistency strong").is_empty());
+    }
 
     #[test]
     fn the_table_for_a_terminal_has_eighty_columns() {
