@@ -48,11 +48,17 @@ const SETTINGS: [(&str, &str, &str); 7] = [
 /// The rules of `default` in a Redis that has no password.
 const OPEN_RULES: &[u8] = b"on nopass ~* &* +@all";
 
+/// A user in whose key pattern an earlier `migrate` has saved the source's `masterauth`.
+pub const SAVED_LOGIN_USER: &str = "nodesync-saved-login";
+
 /// Connections to both sides of a migration, in database 0. Each method returns lines to print.
 pub struct Carry<'a> {
     pub source: &'a mut Connection,
     pub target: &'a mut Connection,
 }
+
+/// The rules of each user, by its name.
+type UserRules = BTreeMap<Vec<u8>, Vec<u8>>;
 
 /// A user or an index that the cluster does not have as the source has it.
 struct Missing {
@@ -132,6 +138,22 @@ impl Carry<'_> {
         // nodes. `left_behind` names it.
         missing.retain(|user| !user.is_default_user);
         self.create(missing)
+    }
+
+    /// Warns of the users that only the cluster has. Each may be a copy of a user that the source
+    /// has deleted since, or the cluster's own, so the operator must decide.
+    pub fn surplus_users(&mut self) -> Result<Vec<String>, Failure> {
+        let ours = users_in(&self.ask_target(&["ACL", "LIST"])?);
+        // `left_behind` names a server that hides its users.
+        let Some((ours, theirs)) = ours.zip(self.source_users()?) else { return Ok(Vec::new()) };
+        let warning = |name: &Vec<u8>| {
+            let name = name.escape_ascii();
+            format!(
+                "the cluster has the user {name}, which the source lacks: unless you need it, send \
+                 the cluster `ACL DELUSER {name}`"
+            )
+        };
+        Ok(ours.keys().filter(|name| !theirs.contains_key(*name)).map(warning).collect())
     }
 
     /// True if [`Carry::copy_indexes`] would create one.
@@ -222,8 +244,7 @@ impl Carry<'_> {
         if matches!(version.as_bytes(), [b'1'..=b'5', b'.', ..]) {
             return Ok(Vec::new());
         }
-        let theirs = users_in(&self.ask_source(&["ACL", "LIST"])?);
-        let Some((theirs, their_table)) = theirs.zip(their_table) else {
+        let Some((theirs, their_table)) = self.source_users()?.zip(their_table) else {
             return Ok(Missing::unlisted("users", "the source refuses ACL LIST or COMMAND"));
         };
         let ours = users_in(&self.ask_target(&["ACL", "LIST"])?);
@@ -251,6 +272,15 @@ impl Carry<'_> {
             missing.push(Missing { is_default_user, ..user });
         }
         Ok(missing)
+    }
+
+    /// The users of the source that the cluster may get; `None` if it does not list them.
+    fn source_users(&mut self) -> Result<Option<UserRules>, Failure> {
+        let mut users = users_in(&self.ask_source(&["ACL", "LIST"])?);
+        if let Some(users) = &mut users {
+            users.remove(SAVED_LOGIN_USER.as_bytes());
+        }
+        Ok(users)
     }
 
     /// The settings that the source's operator has changed, and that differ in the cluster.
@@ -297,8 +327,8 @@ fn calls_in(line: &str) -> Option<(String, u64)> {
     (calls > 0).then(|| (name.to_lowercase(), calls))
 }
 
-/// The rules of each user in a reply to ACL LIST; `None` for an error.
-fn users_in(reply: &Reply) -> Option<BTreeMap<Vec<u8>, Vec<u8>>> {
+/// The users in a reply to ACL LIST; `None` for an error.
+fn users_in(reply: &Reply) -> Option<UserRules> {
     let Reply::Array(lines) = reply else { return None };
     let user = |line: &[u8]| {
         let mut parts = line.strip_prefix(b"user ")?.splitn(2, |byte| *byte == b' ');

@@ -132,9 +132,10 @@ impl WayBack<'_> {
         if self.is_linked()? {
             return Ok(());
         }
-        let Route { members, address, .. } = &*self.route;
-        if let Some(login) = login::needed_login(self.redis, &members.reached[0].server)? {
-            login::lend(self.redis, &login)?;
+        let Route { members, address, .. } = &mut *self.route;
+        let (node, address) = (&mut members.reached[0].server, &*address);
+        if login::is_needed(self.redis, node)? {
+            login::lend(self.redis, node)?;
         }
         // While it loads a copy, Redis refuses even the REPLICAOF that would change nothing.
         if master_of(&self.redis.info()?).as_ref() == Some(address) {
@@ -159,7 +160,7 @@ impl WayBack<'_> {
 
     /// Gives a Redis that has taken over its own login back.
     pub fn restore_login(&mut self) {
-        login::restore(self.redis, &self.route.members.reached[0].server.login);
+        login::restore(self.redis, &mut self.route.members.reached[0].server);
     }
 
     /// Names the state of the cluster that Redis does not get.

@@ -93,7 +93,10 @@ impl LiveComparison {
                     &format!(". To replace {replica}'s data by a new copy, add --new-copy");
             }
             failure
-        })
+        })?;
+        // Redis does not replicate all of them, so only `nodesync compare` looks at them.
+        eprintln!("not compared: the idle consumers and the delivery counts of streams");
+        Ok(())
     }
 
     /// Fails if a key that was compared would stop the link of a replica.

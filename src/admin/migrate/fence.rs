@@ -14,6 +14,10 @@ const MAX_LAG: &str = "min-replicas-max-lag";
 /// A fence adds this to [`MIN_REPLICAS`], so that the former value outlives a killed run.
 const ADDED_REPLICAS: u64 = 99;
 
+/// A fence needs a [`MAX_LAG`] above 0. This value, which no operator would choose, stands for a
+/// former 0.
+const FORMER_ZERO_LAG_S: u64 = 990_099;
+
 /// From this version on, the demand for replicas holds for scripts too.
 const FENCED_SCRIPTS_VERSION: u32 = 7;
 
@@ -44,21 +48,14 @@ impl Fence {
     pub fn set(&self, server: &mut Server) -> Result<(), Failure> {
         let Fence { address, former, users } = self;
         if !former.is_fence() {
-            let min_replicas = former.demanded_replicas() + ADDED_REPLICAS;
-            Settings { min_replicas, max_lag_s: former.max_lag_s.max(1) }.write(server)?;
+            former.with_fence().write(server)?;
         }
         // Say so at once: a killed run leaves its fences.
-        eprintln!("fenced {address} (to undo: {})", former.command_to_lift());
+        eprintln!("fenced {address} (to undo: {})", former.commands_to_lift().join(", then "));
         for (user, rules) in users {
             let undo = if former.is_fence() { "+eval +evalsha" } else { rules };
             eprintln!("fenced the scripts of {user} (to undo: ACL SETUSER {user} {undo})");
             server.change(&["ACL", "SETUSER", user, "-eval", "-evalsha"], 5)?;
-        }
-        if former.max_lag_s == 0 {
-            let demand = former.min_replicas;
-            eprintln!(
-                "changed {MAX_LAG} of {address} from 0 to 1, and {MIN_REPLICAS} from {demand}"
-            );
         }
         Ok(())
     }
@@ -101,7 +98,7 @@ pub fn way_to_lift(server: &mut Server) -> Result<Option<String>, Failure> {
 
 fn commands_to_lift(settings: Settings, has_users: bool) -> String {
     let users = if has_users { " and `ACL SETUSER USER +eval +evalsha`" } else { "" };
-    format!("`{}`{users}", settings.command_to_lift())
+    format!("`{}`{users}", settings.commands_to_lift().join("` and `"))
 }
 
 fn exempts_scripts(server: &Server) -> bool {
@@ -117,7 +114,7 @@ pub fn with_remedy(failure: Failure) -> Failure {
 pub fn remove(server: &mut Server) -> Result<(), Failure> {
     // A server that does not show its settings to this tool has got no fence from it.
     if let Some(settings) = Settings::read(server).ok().filter(|it| it.is_fence()) {
-        Settings { min_replicas: settings.former_replicas(), ..settings }.write(server)?;
+        settings.without_fence().write(server)?;
         eprintln!("lifted the fence of {}", server.address);
     }
     Ok(())
@@ -159,30 +156,46 @@ impl Settings {
     fn write(self, server: &mut Server) -> Result<(), Failure> {
         let present = Settings::read(server)?;
         // Redis before version 7 takes one setting in a command.
-        if present.min_replicas != self.min_replicas {
-            server.change(&["CONFIG", "SET", MIN_REPLICAS, &self.min_replicas.to_string()], 4)?;
-        }
-        if present.max_lag_s != self.max_lag_s {
-            server.change(&["CONFIG", "SET", MAX_LAG, &self.max_lag_s.to_string()], 4)?;
+        for (name, value) in self.changes_from(present) {
+            server.change(&["CONFIG", "SET", name, &value.to_string()], 4)?;
         }
         Ok(())
     }
 
+    /// The settings that differ from the present ones, in the order in which to set them.
+    fn changes_from(self, present: Settings) -> Vec<(&'static str, u64)> {
+        let mut changes = Vec::new();
+        if present.min_replicas != self.min_replicas {
+            changes.push((MIN_REPLICAS, self.min_replicas));
+        }
+        if present.max_lag_s != self.max_lag_s {
+            changes.push((MAX_LAG, self.max_lag_s));
+        }
+        // A run may be killed between the two, and must not leave a demand on that was off.
+        if self.max_lag_s == 0 {
+            changes.reverse();
+        }
+        changes
+    }
+
     /// A lag of 0 turns the demand off (`checkGoodReplicasStatus`).
-    fn demanded_replicas(self) -> u64 {
-        if self.max_lag_s == 0 { 0 } else { self.min_replicas }
-    }
-
     fn is_fence(self) -> bool {
-        self.demanded_replicas() >= ADDED_REPLICAS
+        self.max_lag_s > 0 && self.min_replicas >= ADDED_REPLICAS
     }
 
-    /// The demand without a fence.
-    fn former_replicas(self) -> u64 {
-        self.demanded_replicas() % ADDED_REPLICAS
+    fn with_fence(self) -> Settings {
+        let max_lag_s = if self.max_lag_s == 0 { FORMER_ZERO_LAG_S } else { self.max_lag_s };
+        Settings { min_replicas: self.min_replicas + ADDED_REPLICAS, max_lag_s }
     }
 
-    fn command_to_lift(self) -> String {
-        format!("CONFIG SET {MIN_REPLICAS} {}", self.former_replicas())
+    fn without_fence(self) -> Settings {
+        let max_lag_s = if self.max_lag_s == FORMER_ZERO_LAG_S { 0 } else { self.max_lag_s };
+        Settings { min_replicas: self.min_replicas % ADDED_REPLICAS, max_lag_s }
+    }
+
+    /// The commands that lift the fence which these settings are, or get.
+    fn commands_to_lift(self) -> Vec<String> {
+        let changes = self.without_fence().changes_from(self.with_fence());
+        Vec::from_iter(changes.iter().map(|(name, value)| format!("CONFIG SET {name} {value}")))
     }
 }

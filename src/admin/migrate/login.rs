@@ -1,22 +1,30 @@
 //! The login with which Redis follows the cluster.
 //!
+//! Every client that may send Redis CONFIG GET can read its `masterauth`. So Redis gets a user of
+//! its own in the cluster, with a random password and only the rights of a replica.
+//!
 //! Redis has one `masteruser` and one `masterauth`, and needs its own values again for its next
-//! failover. The tool keeps no state, so it saves them at Redis: in the key pattern of an ACL user
-//! that is switched off. That user lasts as long as the changed settings do, and only an
-//! administrator can read either.
+//! failover. The tool keeps no state, so it appends them to that password: `RANDOM:USER:PASSWORD`,
+//! each in hexadecimal. The secret thus stays in the setting where it was, and the cluster stores
+//! only a digest of the whole.
 
 use std::fmt::Write;
 
 use nodesync_client::{Connection, Options};
+use nodesync_protocol::psync::without_arguments;
 
 use super::source::Server;
+use crate::admin::carry::SAVED_LOGIN_USER;
 use crate::admin::failure::Failure;
 use crate::admin::reply::{bytes, field};
 
-const SAVED_LOGIN: &str = "nodesync-saved-login";
+/// The user of Redis in the cluster.
+const REPLICA_USER: &str = "nodesync-kept-replica";
 
-/// The tool's own login at a node, if Redis needs it because its own does not work there.
-pub fn needed_login(redis: &mut Server, node: &Server) -> Result<Option<Options>, Failure> {
+const REPLICA_RIGHTS: [&str; 4] = ["+psync", "+sync", "+replconf", "%R~*"];
+
+/// True if Redis needs another login, because its present one does not work at the node.
+pub fn is_needed(redis: &mut Server, node: &Server) -> Result<bool, Failure> {
     let Server { address, login, .. } = node;
     let may_follow = |login: &Options| {
         // The node refuses this option, but only after it has checked the rights.
@@ -24,74 +32,107 @@ pub fn needed_login(redis: &mut Server, node: &Server) -> Result<Option<Options>
         let reply = Connection::connect(address, login).and_then(ask);
         reply.is_ok_and(|it| it.error().is_some_and(|text| text.starts_with("ERR PSYNC")))
     };
-    let Options { user, password, .. } = own_login(redis);
+    let Options { user, password, .. } = present_login(redis);
     if may_follow(&Options { user, password, ..login.clone() }) {
-        return Ok(None);
+        return Ok(false);
     }
-    let lacking = "the login at the cluster lacks the rights of a replica: give its user +psync \
-                   +sync +replconf %R~*";
-    may_follow(login).then(|| Some(login.clone())).ok_or_else(|| Failure::refused(lacking))
+    if !may_follow(login) {
+        return Err(Failure::refused(format!(
+            "the login at the cluster lacks the rights of a replica: give its user {}",
+            REPLICA_RIGHTS.join(" ")
+        )));
+    }
+    Ok(true)
 }
 
-/// Gives Redis another login, and saves its own.
-pub fn lend(redis: &mut Server, login: &Options) -> Result<(), Failure> {
+/// Gives Redis a login at the node, and saves its own.
+pub fn lend(redis: &mut Server, node: &mut Server) -> Result<(), Failure> {
     let address = redis.address.clone();
     // After an earlier run, the present login is no longer its own.
-    let mut is_saved = saved_login(redis).is_some();
-    if !is_saved {
-        let Options { user, password, .. } = own_login(redis);
-        let pattern = format!("~{}:{}", hex(user), hex(password));
-        is_saved = redis.change(&["ACL", "SETUSER", SAVED_LOGIN, "reset", &pattern], 3).is_ok();
-    }
-    redis.set_master_login(login)?;
-    if is_saved {
+    let own = saved_login(redis).unwrap_or_else(|| present_login(redis));
+    let mut random = [0; 32];
+    getrandom::fill(&mut random).map_err(|error| Failure::io(error.to_string()))?;
+    let saved = [own.user, own.password].map(|it| hex(it.unwrap_or_default().as_bytes()));
+    let password = format!("{}:{}", hex(&random), saved.join(":"));
+    let rule = format!(">{password}");
+    let head = ["ACL", "SETUSER", REPLICA_USER, "reset", "on", &rule];
+    let reply = node.send(&[&head[..], &REPLICA_RIGHTS].concat())?;
+    let Some(error) = reply.error().map(without_arguments) else {
+        let (user, password) = (Some(REPLICA_USER.into()), Some(password));
+        redis.set_master_login(&Options { user, password, ..Options::default() })?;
         eprintln!(
-            "changed masteruser and masterauth of {address} until the switch back: its own are in \
-             the disabled user {SAVED_LOGIN}"
+            "changed masteruser and masterauth of {address} to the cluster's new user \
+             {REPLICA_USER}, until the switch back"
         );
-    } else {
-        eprintln!(
-            "warning: changed masteruser and masterauth of {address}, which refuses ACL SETUSER: \
-             set its own again after the switch back"
-        );
+        return Ok(());
+    };
+    // A passing failure, such as an election, is no reason to hand out the tool's own password.
+    if !error.starts_with("NOPERM ") && !error.starts_with("ERR ") {
+        return Err(Failure::reply("the cluster refuses ACL SETUSER", error));
     }
+    redis.set_master_login(&node.login)?;
+    eprintln!(
+        "warning: the cluster refuses ACL SETUSER, so masteruser and masterauth of {address} are \
+         now this command's login, and CONFIG GET shows its password there. Replace them by a user \
+         with only {}, and set the former values again after the switch back",
+        REPLICA_RIGHTS.join(" ")
+    );
     Ok(())
 }
 
-/// Gives Redis its own login back. `lent` is the tool's login at the cluster.
-pub fn restore(redis: &mut Server, lent: &Options) {
+/// Deletes the user of Redis in the cluster, and gives Redis its own login back.
+pub fn restore(redis: &mut Server, node: &mut Server) {
+    let (address, present) = (redis.address.clone(), present_login(redis));
+    // The user goes first: only `masteruser` tells a repeated run that it has work left.
+    if present.user.as_deref() == Some(REPLICA_USER)
+        && let Err(Failure { text, .. }) = node.call(&["ACL", "DELUSER", REPLICA_USER])
+    {
+        eprintln!("warning: {text}\nSend the cluster `ACL DELUSER {REPLICA_USER}` yourself.");
+    }
     let restored = match saved_login(redis) {
         Some(own) => redis.set_master_login(&own).and_then(|()| {
-            eprintln!("restored masteruser and masterauth of {}", redis.address);
-            redis.change(&["ACL", "DELUSER", SAVED_LOGIN], 3)
+            eprintln!("restored masteruser and masterauth of {address}");
+            login_in_user(redis)
+                .map_or(Ok(()), |_| redis.change(&["ACL", "DELUSER", SAVED_LOGIN_USER], 3))
         }),
-        // It may be Redis's own, or that of an older release, which saved nothing.
-        None if lent.password.is_some() && own_login(redis).password == lent.password => {
-            Err(Failure::refused("no other one is saved"))
+        // It may be Redis's own, or that of a run which has saved nothing.
+        None if present.password.is_some() && present.password == node.login.password => {
+            Err(Failure::refused("masterauth is this command's password at the cluster"))
         }
         None => Ok(()),
     };
     if let Err(Failure { text, .. }) = restored {
-        let address = &redis.address;
-        eprintln!("warning: masterauth of {address} may still be the cluster's password: {text}");
+        eprintln!("warning: give {address} its own masteruser and masterauth again: {text}");
     }
 }
 
-fn own_login(redis: &mut Server) -> Options {
+fn present_login(redis: &mut Server) -> Options {
     let mut setting = |name| redis.setting(name).ok().filter(|it| !it.is_empty());
     Options { user: setting("masteruser"), password: setting("masterauth"), ..Options::default() }
 }
 
+/// The login that Redis had before a run changed it.
 fn saved_login(redis: &mut Server) -> Option<Options> {
-    let user = redis.call(&["ACL", "GETUSER", SAVED_LOGIN]).ok()?;
-    let pattern = str::from_utf8(bytes(field(&user, "keys"))?).ok()?;
-    let (user, password) = pattern.strip_prefix('~')?.split_once(':')?;
+    let digits = login_in_password(redis).or_else(|| login_in_user(redis))?;
+    let (user, password) = digits.split_once(':')?;
     Some(Options { user: unhex(user), password: unhex(password), ..Options::default() })
 }
 
-/// A pattern may hold no blank.
-fn hex(text: Option<String>) -> String {
-    text.unwrap_or_default().bytes().fold(String::new(), |mut digits, byte| {
+fn login_in_password(redis: &mut Server) -> Option<String> {
+    let Options { user, password, .. } = present_login(redis);
+    let password = password.filter(|_| user.as_deref() == Some(REPLICA_USER))?;
+    Some(password.split_once(':')?.1.to_owned())
+}
+
+fn login_in_user(redis: &mut Server) -> Option<String> {
+    let user = redis.call(&["ACL", "GETUSER", SAVED_LOGIN_USER]).ok()?;
+    let pattern = str::from_utf8(bytes(field(&user, "keys"))?).ok()?;
+    Some(pattern.strip_prefix('~')?.to_owned())
+}
+
+/// A password may hold any character, also the colon that separates the parts.
+fn hex(bytes: &[u8]) -> String {
+    bytes.iter().fold(String::new(), |mut digits, byte| {
         write!(digits, "{byte:02x}").expect("a string takes all text");
         digits
     })

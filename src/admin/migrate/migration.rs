@@ -138,14 +138,19 @@ impl<'a> Migration<'a> {
     fn advice_to_follow(&mut self, link: &Info) -> Result<String, Failure> {
         self.way_back()?.check()?;
         let command = self.way_back()?.command_to_follow();
-        let by_hand = format!("send it `{command}`, which replaces all its data");
+        // After a switch back, or with another cluster, Redis has the only copy of its writes.
+        let by_hand = format!(
+            "send it `{command}` only if the cluster has all data that you need: that replaces all \
+             data of {}",
+            self.args.from_redis
+        );
         Ok(match (self.is_kept(link)?, self.source.is_empty()?) {
             (false, _) => by_hand,
             (true, true) => "add --new-copy".into(),
             (true, false) => format!(
-                "it takes writes, and so does the cluster. If the cluster has the data that you \
-                 need, {by_hand}. If it has that data itself, send the cluster `REPLICAOF NO \
-                 ONE`, FLUSHALL and FUNCTION FLUSH, and migrate anew"
+                "it takes writes, and so does the cluster. To make it a replica, {by_hand}. If \
+                 it has all that data itself, send the cluster `REPLICAOF NO ONE`, FLUSHALL and \
+                 FUNCTION FLUSH, and migrate anew"
             ),
         })
     }
@@ -156,7 +161,12 @@ impl<'a> Migration<'a> {
 
     fn ends_after_check(&self) -> bool {
         if self.args.check {
-            eprintln!("all preconditions hold");
+            eprintln!("all checked preconditions hold");
+            // Only a copy reads all data, and uses the connections between the servers.
+            eprintln!(
+                "not checked: the network between the two sides, and the size and content of each \
+                 key and function"
+            );
         }
         self.args.check
     }
@@ -225,10 +235,12 @@ impl<'a> Migration<'a> {
         const SWITCHED: &str = "is fenced and the cluster follows nothing, as after a switch";
         let (address, role) = (&self.args.from_redis, role_of(link));
         if role == Role::Fenced {
-            return Err(Failure::refused(
-                "the cluster is fenced, as after a switch back. To migrate anew, send it \
-                 REPLICAOF NO ONE, FLUSHALL and FUNCTION FLUSH",
-            ));
+            // A replica that has restarted during a switch back is a master too, with old data.
+            return Err(Failure::refused(format!(
+                "the cluster is fenced, as after a switch back. To migrate anew, first make sure \
+                 that {address} has all data that you need, and no replicaof in its configuration. \
+                 Then send the cluster `REPLICAOF NO ONE`, FLUSHALL and FUNCTION FLUSH"
+            )));
         }
         // The cluster may hold the last copy of a dead source.
         if let Some(id) = link.field("source_replid").filter(|id| *id != "?")
@@ -253,7 +265,10 @@ impl<'a> Migration<'a> {
             }
             // A cluster that has drained its queues is empty, and would copy finished jobs again.
             Ok(Some(lift)) => {
-                let remedy = format!("To migrate anew, send {address} {lift}");
+                let remedy = format!(
+                    "To migrate anew, without the writes that the cluster has taken since, send \
+                     {address} {lift}"
+                );
                 return Err(self.nothing_done(&format!("{SWITCHED}. {remedy}")));
             }
             Err(failure) if !self.args.switch => {
@@ -315,6 +330,7 @@ impl<'a> Migration<'a> {
             return Err(Failure::refused(text));
         }
         carry.left_behind()?.iter().for_each(|text| eprintln!("stays behind: {text}"));
+        carry.surplus_users()?.iter().for_each(|text| eprintln!("warning: {text}"));
         if carry.can_copy_users()? {
             eprintln!("--users copies users");
         }
@@ -461,8 +477,8 @@ fn not_switched(cause: Failure) -> Failure {
 /// The advice for a cluster that an earlier run has fenced.
 fn if_fenced(redis: &str) -> String {
     format!(
-        "If you have switched back before, send {redis} `REPLICAOF NO ONE`, and remove replicaof \
-         from its configuration. If not, send that to the cluster."
+        "If the switch back that set this fence has succeeded, send {redis} `REPLICAOF NO ONE`, \
+         and remove replicaof from its configuration. If not, send that to the cluster."
     )
 }
 

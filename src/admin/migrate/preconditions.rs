@@ -95,7 +95,7 @@ impl<'a> Preconditions<'a> {
             "the cluster has several groups: use nodesync import --follow".into()
         });
         // A restart lifts the fence by which this tool knows a finished switch.
-        self.require(!cluster.has_keys() || role_of(&cluster) != Role::Master, || {
+        self.require(role_of(&cluster) != Role::Master || node.is_empty()?, || {
             holds_data(&address)
         });
         let databases = node.setting("databases").ok().and_then(|it| it.parse::<u32>().ok());
@@ -141,10 +141,11 @@ impl<'a> Preconditions<'a> {
 
     /// Checks that the cluster with this INFO can replace its copy of Redis.
     pub fn of_new_copy(&mut self, cluster: &Info) {
+        let redis = self.redis.address.clone();
         self.require(level_of(cluster).is_some_and(|it| it.rules().has_source_revisions), || {
             format!(
-                "--new-copy needs feature level {}: send the cluster `REPLICAOF NO ONE`, FLUSHALL \
-                 and FUNCTION FLUSH instead",
+                "--new-copy needs feature level {}. If {redis} has all data that you need, send \
+                 the cluster `REPLICAOF NO ONE`, FLUSHALL and FUNCTION FLUSH instead",
                 Level::SOURCE_REVISIONS
             )
         });
@@ -322,10 +323,10 @@ impl<'a> Preconditions<'a> {
 
     fn check_login(&mut self, node: &mut Server) -> Result<(), Failure> {
         let redis = self.redis.address.clone();
-        let needed = login::needed_login(self.redis, node);
-        // Redis would send the tool's password in clear text.
-        let lends_secret = node.login.tls.is_some()
-            && needed.as_ref().is_ok_and(|it| it.as_ref().is_some_and(|it| it.password.is_some()));
+        let needed = login::is_needed(self.redis, node);
+        // Redis would send a password of the cluster in clear text.
+        let lends_secret =
+            node.login.tls.is_some() && node.login.password.is_some() && matches!(needed, Ok(true));
         let needs_tls = lends_secret || node.setting("tls-only").is_ok_and(|it| it == "yes");
         let lacks_tls = node.setting("tls-cert-file").is_ok_and(|it| it.is_empty());
         // A Redis that is built without TLS has no such setting.
@@ -352,12 +353,14 @@ pub enum DataAt {
     Both,
 }
 
-/// The refusal of a cluster that has data of its own.
+/// The refusal of a cluster that has data of its own. Both sides are masters, and nothing shows
+/// which of them the clients have used last.
 fn holds_data(redis: &str) -> String {
     format!(
-        "the cluster holds data, which the copy would replace: send it FLUSHALL and FUNCTION \
-         FLUSH, or use nodesync import --follow. If you have switched before, keep that data: it \
-         is newer than that of {redis}, which REPLICAOF can make a replica of a node"
+        "the cluster holds data, which the copy would replace. After an earlier switch, either \
+         side may have the newer writes: nodesync compare shows the differences. If {redis} has \
+         all data that you need, send the cluster FLUSHALL and FUNCTION FLUSH. To keep the \
+         cluster's other keys, and overwrite those of the same name, use nodesync import --follow"
     )
 }
 

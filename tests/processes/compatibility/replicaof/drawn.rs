@@ -159,8 +159,8 @@ impl Migration {
             .unwrap()
     }
 
-    fn settings(&self) -> [String; 2] {
-        ["masterauth", "min-replicas-to-write"]
+    fn settings(&self) -> [String; 4] {
+        ["masteruser", "masterauth", "min-replicas-to-write", "min-replicas-max-lag"]
             .map(|it| self.redis.call(&format!("CONFIG GET {it}")).items()[1].text())
     }
 

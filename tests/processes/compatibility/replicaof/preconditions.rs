@@ -66,7 +66,7 @@ fn all_failed_preconditions_are_reported_at_once_and_nothing_changes() {
         assert_ends(
             migrate(&other.nodes[0], &redis, "--switch --check"),
             0,
-            "all preconditions hold",
+            "all checked preconditions hold\nnot checked: ",
         );
         assert_unchanged(&mut redis.resp(), &mut other.nodes[0].resp());
         assert_ends(migrate(&other.nodes[0], &redis, "--switch"), 0, "switched in");
@@ -78,7 +78,7 @@ fn redis_must_have_each_command_under_the_name_that_a_node_sends() {
     let _shared = shared();
     let Some(program) = Program::on_path() else { return };
     for (at_redis, at_node, code, part) in [
-        (["FLUSHDB", ""], "FLUSHDB", 0, "all preconditions hold"),
+        (["FLUSHDB", ""], "FLUSHDB", 0, "all checked preconditions hold"),
         (["DEL", "remove"], "DEL remove", 0, "both sides rename DEL"),
         (["KEYS", ""], "SADD add", 1, "lacks SADD,"),
         (["SADD", ""], "SADD", 1, "lacks SADD,"),
@@ -243,7 +243,9 @@ fn an_idle_consumer_and_a_cluster_without_a_feed_prevent_no_switch() {
         assert_ends(migrate(node, &redis, ""), 0, "caught up");
         say(&mut redis.resp(), "XGROUP CREATE x g $ MKSTREAM, XREADGROUP GROUP g a STREAMS x 0");
         say(&mut redis.resp(), "XAUTOCLAIM x g b 60000 0");
-        assert_ends(migrate(node, &redis, KEEP), 0, "set feed-memory of");
+        let (code, _, said) = result_of(output_of(migrate(node, &redis, KEEP)));
+        let parts = ["set feed-memory of", "not compared: the idle consumers"];
+        assert!(code == Some(0) && parts.iter().all(|part| said.contains(part)), "{said}");
         for node in &cluster.nodes {
             assert_eq!(setting(&mut node.resp(), "feed-memory"), (10 << 20).to_string());
         }
@@ -291,22 +293,57 @@ fn redis_gets_its_own_login_as_a_replica_back() {
             }
             let (node, client) = (&cluster.nodes[0], &mut redis.resp());
             assert_ends(migrate_with(node, &redis, KEEP), 0, "follows 127.0.0.1");
-            // The second change must not save the tool's login as Redis's own.
-            say(client, "CONFIG SET masterauth wrong");
+            assert_eq!(ask(client, "ACL USERS").items().len(), 1, "no rule holds a secret");
+            let administrator = &mut Resp::connect_as(node.port, password).unwrap();
             if own != "new" {
-                assert_ends(
-                    migrate_with(node, &redis, &format!("{KEEP} --new-copy")),
-                    0,
-                    "changed",
-                );
-            } else {
-                say(client, "CONFIG SET masterauth new");
+                let lent = [setting(client, "masteruser"), setting(client, "masterauth")];
+                let reader = &mut Resp::connect(node.port).unwrap();
+                say(reader, &format!("AUTH {}", lent.join(" ")));
+                for line in ["SET k 1", "ACL LIST", "CONFIG GET port"] {
+                    assert_refused(reader, line, "NOPERM");
+                }
+                // The second change must not save the first one as Redis's own login.
+                say(administrator, "ACL DELUSER nodesync-kept-replica");
+                let tool = migrate_with(node, &redis, &format!("{KEEP} --new-copy"));
+                assert_ends(tool, 0, "changed");
+                assert_ne!(setting(client, "masterauth"), lent[1]);
             }
             assert_ends(migrate_with(node, &redis, "--switch-back"), 0, "switched back in");
             assert_eq!([setting(client, "masteruser"), setting(client, "masterauth")], [user, own]);
-            assert_eq!(ask(client, "ACL USERS").items().len(), 1);
+            assert_eq!(ask(administrator, "ACL USERS").items().len(), 1);
         }
     }
+}
+
+#[test]
+fn a_login_that_may_create_no_user_is_lent_with_a_warning() {
+    let _shared = shared();
+    let Some(program) = Program::on_path() else { return };
+    let (redis, cluster) = (start(&program, &[]), empty_cluster(1, &FEED));
+    let (node, client) = (&cluster.nodes[0], &mut redis.resp());
+    say(&mut node.resp(), "ACL SETUSER default resetpass >new -acl");
+    let tool = |flags: &str| migrate(node, &redis, &format!("{flags} --requirepass new"));
+    assert_ends(tool(KEEP), 0, "CONFIG GET shows its password there");
+    // An earlier build has saved Redis's own login in this way.
+    say(client, "ACL SETUSER nodesync-saved-login ~616e6e:6f776e");
+    assert_ends(tool("--switch-back"), 0, "restored masteruser and masterauth");
+    assert_eq!([setting(client, "masteruser"), setting(client, "masterauth")], ["ann", "own"]);
+    assert_eq!(ask(client, "ACL USERS").items().len(), 1);
+}
+
+#[test]
+fn a_demand_for_replicas_that_was_off_is_restored_with_both_settings() {
+    let _shared = shared();
+    let Some(program) = Program::on_path() else { return };
+    let redis = start(&program, &["--min-replicas-max-lag", "0", "--min-replicas-to-write", "1"]);
+    let cluster = empty_cluster(1, &FEED);
+    let (node, client) = (&cluster.nodes[0], &mut redis.resp());
+    let undo = "CONFIG SET min-replicas-max-lag 0, then CONFIG SET min-replicas-to-write 1";
+    assert_ends(migrate(node, &redis, KEEP), 0, undo);
+    assert_ends(migrate(node, &redis, "--switch-back"), 0, "switched back in");
+    let names = ["min-replicas-max-lag", "min-replicas-to-write"];
+    assert_eq!(names.map(|name| setting(client, name)), ["0", "1"]);
+    say(client, "SET k 1");
 }
 
 #[test]

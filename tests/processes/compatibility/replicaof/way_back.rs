@@ -98,7 +98,7 @@ fn move_there_and_back(program: &Program) {
         reply.error()?.starts_with("READONLY").then_some(())
     });
     assert_ends(tool("--switch-back"), 3, "nothing done");
-    assert_ends(tool(""), 1, "To migrate anew");
+    assert_ends(tool(""), 1, "To migrate anew, first make sure");
 
     // As after a restart with `replicaof` in its file, and at the node that has missed the switch.
     say(&mut client, &format!("CONFIG SET masterauth new, REPLICAOF 127.0.0.1 {}", ports[2]));
@@ -259,9 +259,14 @@ fn a_failed_switch_back_lifts_its_fence_and_a_good_one_frees_the_replicas_of_red
     let (code, out, _) = run(&format!("status --node {}", node.port));
     assert!(code == Some(3) && out.contains(&format!("fenced for {}", address(&redis))), "{out}");
     redis.call(&format!("REPLICAOF 127.0.0.1 {}", node.port));
-    assert_ends(migrate(node, &redis, "--switch-back --timeout 2"), 1, "have switched back before");
+    assert_ends(migrate(node, &redis, "--switch-back --timeout 2"), 1, "fence has succeeded");
     assert_eq!(redis.resp().get("local").unwrap(), "2");
-    say(client, "REPLICAOF NO ONE, DEL local");
+    redis.call("REPLICAOF NO ONE");
+    say(client, "REPLICAOF NO ONE");
+    // Both are masters now, and Redis has the newer value.
+    assert_ends(migrate(node, &redis, ""), 1, "either side may have the newer writes");
+    assert_ends(migrate(node, &redis, "--switch-back"), 1, "only if the cluster has all data");
+    say(client, "DEL local");
 }
 
 #[test]

@@ -47,6 +47,12 @@ fn users_keep_their_passwords_and_rights_and_replace_no_user() {
         redis.call("ACL SETUSER app resetpass >other");
         assert_ends(&copy, 1, &["not copied: the user app: the cluster has a different one"]);
         say(app, "AUTH app secret");
+        say(&mut redis.resp(), "ACL DELUSER app, ACL SETUSER nodesync-saved-login ~61:62");
+        for line in [&migrate, &copy] {
+            let said = assert_ends(line, 0, &["`ACL DELUSER app`"]);
+            assert!(!said.contains("saved-login") && !said.contains("DELUSER default"), "{said}");
+        }
+        assert_eq!(ask(&mut node.resp(), "ACL USERS").items().len(), 2);
         redis.call("ACL SETUSER default -acl");
         assert_ends(&copy, 1, &["not copied: any users: the source refuses ACL LIST"]);
     }
