@@ -13,7 +13,7 @@
 //! stands before the keys of each database but 0.
 //!
 //! `fields` has the deadlines of the fields of a hash in both forms, `streams` streams, and
-//! `series` time series.
+//! `series` time series. `placeholders` keeps pending entries whose messages are gone.
 //!
 //! A [`ValueType`](nodesync_base::values::ValueType) has its encoding as the `value` in JSON, and
 //! in RESP its own commands after the `DEL`. A JSON document has its text instead of its encoding,
@@ -32,6 +32,7 @@ mod fields;
 mod json;
 mod json_text;
 mod long_string;
+mod placeholders;
 mod read;
 mod series;
 mod streams;
@@ -43,7 +44,7 @@ use nodesync_base::codec::pieces;
 use nodesync_base::types::dump::pack;
 use nodesync_base::types::{Database, Record, UnixTime, Value, Version};
 use nodesync_base::values::{
-    CHUNK_LEN, Collection, CollectionRef, Entry, Kind, Object, ObjectRef, ObjectType, Score,
+    CHUNK_LEN, Collection, CollectionRef, Entry, Kind, Object, ObjectRef, ObjectType, Score, Step,
     time_series,
 };
 use nodesync_client::{encode, write_long_request};
@@ -52,8 +53,9 @@ use nodesync_search::Catalog;
 pub use catalog::{add as add_to_catalog, commands as catalog_commands};
 pub use fields::expire;
 use fields::expiring;
+pub use placeholders::Placeholders;
 pub use read::{Items, skip_byte_order_mark};
-pub use streams::Steps;
+pub use streams::{Steps, step_of};
 
 /// A line or a command holds about this many bytes of a collection.
 pub const PART_BYTES: usize = 256 << 10;
@@ -330,8 +332,13 @@ fn write_commands(
         ObjectRef::Collection(elements) if !elements.kind().is_table() => {
             adding(key, elements).flatten().try_for_each(&mut write)?
         }
-        ObjectRef::Collection(stream) if stream.kind() == Kind::Stream => {
-            Steps::of(stream).flat_map(|part| part.commands(key)).try_for_each(&mut write)?
+        ObjectRef::Collection(all) if let Some(stream) = all.stream() => {
+            let mut put = |step: &Step<'_>| out.write_all(&encoded(&step.command(key)));
+            let mut placeholders = Placeholders::new(stream);
+            for part in Steps::of(all) {
+                part.iter().try_for_each(|step| placeholders.pass(&step, &mut put))?;
+            }
+            placeholders.finish(&mut put)?;
         }
         // The one command of its rewrite would hold the whole text.
         ObjectRef::Json(document) => {

@@ -16,6 +16,7 @@ pub mod manifest;
 use std::collections::HashSet;
 use std::io::{BufRead, ErrorKind};
 
+use nodesync_base::types::abridged;
 use nodesync_commands::rdb;
 use nodesync_lua::split_library;
 use nodesync_protocol::original_name;
@@ -57,7 +58,7 @@ pub fn import(files: &[Input], target: &mut Target, found: &mut Found) -> Result
                     return found.import(target, database, &item);
                 }
                 if let Err(error) = store.load(database, &item) {
-                    found.leave_out(format_args!("{}: {error}", item.key.escape_ascii()));
+                    found.leave_out(format_args!("{}: {error}", abridged(&item.key)));
                 }
                 Ok(())
             };

@@ -4,16 +4,13 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use nodesync_base::clock::wall_micros;
-use nodesync_base::types::UnixTime;
+use nodesync_base::types::{UnixTime, abridged};
 use nodesync_protocol::psync::Command;
 use nodesync_search::Catalog;
 
 use super::target::Target;
 use crate::admin::Failure;
 use crate::admin::transfer::Item;
-
-/// The most bytes of a command's word in a message.
-const EXCERPT_BYTES: usize = 200;
 
 /// What a source has held.
 #[derive(Debug)]
@@ -96,7 +93,7 @@ impl fmt::Display for Skipped {
         f.write_str("not imported: ")?;
         for (at, (reason, (count, first))) in self.0.iter().enumerate() {
             let comma = if at > 0 { ", " } else { "" };
-            let first = first.escape_ascii();
+            let first = abridged(first);
             write!(f, "{comma}{count} {reason} (the first is {first})")?;
         }
         Ok(())
@@ -105,8 +102,8 @@ impl fmt::Display for Skipped {
 
 /// A command by its name and first argument, for a message.
 pub fn excerpt(command: &Command) -> String {
-    let shown = |word: &Vec<u8>| word[..word.len().min(EXCERPT_BYTES)].escape_ascii().to_string();
-    let words = command.words.iter().take(2).map(shown).collect::<Vec<_>>().join(" ");
+    let words =
+        command.words.iter().take(2).map(|word| abridged(word)).collect::<Vec<_>>().join(" ");
     match command.database {
         0 => words,
         database => format!("{words} (database {database})"),

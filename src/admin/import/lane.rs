@@ -6,6 +6,7 @@
 use std::mem;
 use std::time::Duration;
 
+use nodesync_base::types::abridged;
 use nodesync_client::{Connection, Reply};
 
 use super::destination::{Destination, Refusal, is_out_of_memory};
@@ -126,7 +127,7 @@ impl Lane {
                 // Only this item is wrong; the others are written.
                 Reply::Error(ref text) if let Some(text) = text.strip_prefix("ERR ") => {
                     let key = self.sent.key_at(*start).filter(|_| !text.contains(TOO_LONG));
-                    let key = key.map(|key| format!("{}: ", key.escape_ascii()));
+                    let key = key.map(|key| format!("{}: ", abridged(key)));
                     self.refused.extend(shortage.is_none().then(|| key.unwrap_or_default() + text));
                 }
                 // Read on: with `--keep`, a repetition cannot tell which keys this attempt wrote.

@@ -4,22 +4,33 @@
 //! all are there. A second key counts the parts. Each part is a transaction that watches that
 //! count: if its result is unknown, the count says whether it is done, and a copy that arrives late
 //! does nothing. So no failover doubles or loses an element.
+//!
+//! A stream's groups come after its entries. If they turn out to need [`Placeholders`], the stream
+//! is built a second time, from a third key.
 
+use std::mem;
 use std::time::{Duration, Instant};
 
 use nodesync_base::clock::wall_micros;
-use nodesync_base::types::UnixTime;
-use nodesync_client::{Client, ClientError, Command, Transaction};
+use nodesync_base::types::{UnixTime, abridged};
+use nodesync_base::values::{Collection, Kind, Step, StreamId, StreamRef};
+use nodesync_client::{Client, ClientError, Command, Reply, Transaction};
 use nodesync_store::slot::slot_number;
 
 use super::destination::{PAUSE, RETRY_TIMEOUT, is_not_done_yet, is_out_of_memory};
-use crate::admin::transfer::Content;
+use crate::admin::reply::{id, items, number, strings};
+use crate::admin::transfer::{Content, Placeholders, Steps, step_of};
 
 /// What an interrupted import leaves behind is gone after this time.
 const LEFT_FOR: Duration = Duration::from_secs(24 * 60 * 60);
 
 /// The name of a temporary key begins with up to this many bytes of the value's key.
 const PREFIX_BYTES_MAX: usize = 256;
+
+/// The number of entries that one read takes from the first copy of a stream.
+const PAGE_ENTRIES: u64 = 200;
+
+const LOST_KEYS: &str = "the temporary keys of this import were deleted or evicted";
 
 /// What has become of a long value.
 #[derive(Debug)]
@@ -47,6 +58,10 @@ pub struct LongValue {
     ending: Option<Ending>,
     /// True if it is a hash in which a field has a deadline.
     has_deadlines: bool,
+    /// The head and the groups of a stream, without its entries.
+    outline: Option<Collection>,
+    /// The key with the first copy of a stream that is built again.
+    first_copy: Option<Vec<u8>>,
 }
 
 impl LongValue {
@@ -54,8 +69,18 @@ impl LongValue {
     pub fn begin(client: Client, key: &[u8], keeps: bool) -> Result<LongValue, ClientError> {
         let (built, count) = (temporary_key(key, "value"), temporary_key(key, "parts"));
         let (key, (parts, ending, has_deadlines)) = (key.to_vec(), Default::default());
-        let mut value =
-            LongValue { client, key, built, count, parts, keeps, ending, has_deadlines };
+        let mut value = LongValue {
+            client,
+            key,
+            built,
+            count,
+            parts,
+            keeps,
+            ending,
+            has_deadlines,
+            outline: None,
+            first_copy: None,
+        };
         if keeps && value.exists(&value.key)? {
             value.ending = Some(Ending::Kept);
         }
@@ -67,7 +92,77 @@ impl LongValue {
         if let Content::Elements(elements) = content {
             self.has_deadlines |= elements.as_ref().has_deadlines();
         }
-        content.rewrite(&self.built.clone(), |commands| self.add_part(commands))
+        content.rewrite(&self.built.clone(), |commands| {
+            for (_, step) in commands.iter().filter_map(|command| step_of(command)) {
+                if !matches!(step, Step::Add { .. }) {
+                    let outline = self.outline.get_or_insert_with(|| Collection::new(Kind::Stream));
+                    outline.stream_mut().take(&step, 0);
+                }
+            }
+            self.add_part(commands)
+        })
+    }
+
+    /// True if XCLAIM has skipped a pending entry of this outline, because its message is gone.
+    fn lacks_pending(&self, outline: StreamRef<'_>) -> Result<bool, ClientError> {
+        for (group, _) in outline.groups() {
+            let count = outline.pending_within(group, None, StreamId::MIN..=StreamId::MAX).count();
+            let summary = Command::read("XPENDING").arg(&self.built).arg(group);
+            if count > 0 && number(items(&self.read(&summary)?).first()) != Some(count as u64) {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
+    /// Builds the stream again, with placeholders. Entries leave the first copy page by page, so
+    /// the cluster never holds the stream twice.
+    fn rebuild_stream(&mut self, outline: StreamRef<'_>) -> Result<(), ClientError> {
+        let (built, first) = (self.built.clone(), temporary_key(&self.key, "first"));
+        let length = self.read(&Command::read("XLEN").arg(&built))?;
+        let mut left = number(Some(&length)).unwrap_or_default();
+        let words = |words: &[&[u8]]| Vec::from_iter(words.iter().map(|word| word.to_vec()));
+        self.first_copy = Some(first.clone());
+        // Each part expects that the key exists. Only a group creates a stream without using an id.
+        self.add_part(vec![
+            words(&[b"RENAME", &built, &first]),
+            words(&[b"XGROUP", b"CREATE", &built, b"group", b"0", b"MKSTREAM"]),
+            words(&[b"XGROUP", b"DESTROY", &built, b"group"]),
+        ])?;
+        let (mut placeholders, mut part) = (Placeholders::new(outline), Steps::default());
+        let range = Command::read("XRANGE").arg(&first).args(["-", "+", "COUNT"]).arg(PAGE_ENTRIES);
+        while left > 0 && self.ending.is_none() {
+            let (page, lost) = (self.read(&range)?, || ClientError::Refused(LOST_KEYS.into()));
+            if items(&page).is_empty() {
+                return Err(lost());
+            }
+            for entry in items(&page).iter().map(items) {
+                let words = strings(entry.get(1).map(items).unwrap_or_default()).collect();
+                let step = Step::Add { id: id(entry.first()).ok_or_else(lost)?, words };
+                placeholders.pass(&step, &mut |step| self.add_step(&mut part, step))?;
+            }
+            left = left.saturating_sub(items(&page).len() as u64);
+            let mut commands = mem::take(&mut part).commands(&built);
+            commands.push(words(&[b"XTRIM", &first, b"MAXLEN", left.to_string().as_bytes()]));
+            self.add_part(commands)?;
+        }
+        let mut put = |step: &Step<'_>| self.add_step(&mut part, step);
+        outline.steps(0).try_for_each(|step| placeholders.pass(&step, &mut put))?;
+        placeholders.finish(&mut put)?;
+        self.add_part([part.commands(&built), vec![words(&[b"DEL", &first])]].concat())
+    }
+
+    /// Adds a step to the next part, and first writes a part that is full.
+    fn add_step(&mut self, part: &mut Steps, step: &Step<'_>) -> Result<(), ClientError> {
+        if part.is_full() {
+            self.add_part(mem::take(part).commands(&self.built))?;
+        }
+        part.push(step);
+        Ok(())
+    }
+
+    fn read(&self, command: &Command) -> Result<Reply, ClientError> {
+        with_retries(|| self.client.run(command.clone()))
     }
 
     fn add_part(&mut self, commands: Vec<Vec<Vec<u8>>>) -> Result<(), ClientError> {
@@ -87,12 +182,12 @@ impl LongValue {
             Ok(()) => self.parts = parts,
             // Only this value is wrong, so the import goes on with the others.
             Err(ClientError::Refused(ref text)) if let Some(text) = text.strip_prefix("ERR ") => {
-                let text = format!("{}: {text}", self.key.escape_ascii());
+                let text = format!("{}: {text}", abridged(&self.key));
                 self.ending = Some(Ending::Refused(text));
             }
             // So it does after an error inside the transaction, such as for too long a string.
             Err(ClientError::Unexpected(text)) => {
-                self.ending = Some(Ending::Refused(format!("{}: {text}", self.key.escape_ascii())));
+                self.ending = Some(Ending::Refused(format!("{}: {text}", abridged(&self.key))));
             }
             Err(error) => return Err(error),
         }
@@ -101,6 +196,12 @@ impl LongValue {
 
     /// Gives the value to its key.
     pub fn finish(mut self, deadline: Option<UnixTime>) -> Result<Ending, ClientError> {
+        let outline = self.outline.take().filter(|_| self.ending.is_none());
+        if let Some(outline) = outline.as_ref().and_then(|it| it.as_ref().stream())
+            && self.lacks_pending(outline)?
+        {
+            self.rebuild_stream(outline)?;
+        }
         if let Some(ending) = self.ending.take() {
             return Ok(ending);
         }
@@ -135,7 +236,7 @@ impl LongValue {
 
     /// Removes what has been written.
     pub fn abandon(&self) -> Result<(), ClientError> {
-        let delete = Command::new("DEL").arg(&self.built).arg(&self.count);
+        let delete = Command::new("DEL").arg(&self.built).arg(&self.count).args(&self.first_copy);
         with_retries(|| self.client.idempotent().run(delete.clone()))
     }
 
@@ -160,8 +261,7 @@ impl LongValue {
                     if may_be_done && tx.get::<u64>(&self.count)?.is_none() {
                         return Ok(());
                     }
-                    let text = "the temporary keys of this import were deleted or evicted";
-                    return Err(ClientError::Refused(text.into()));
+                    return Err(ClientError::Refused(LOST_KEYS.into()));
                 }
                 write(tx);
                 Ok(())

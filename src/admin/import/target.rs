@@ -1,6 +1,6 @@
 //! The cluster that an import writes to.
 
-use nodesync_base::types::{UnixTime, VALUE_LEN_MAX};
+use nodesync_base::types::{UnixTime, VALUE_LEN_MAX, abridged};
 use nodesync_client::{Client, ClientError, Connection, Reply};
 use nodesync_node::config::Denial;
 
@@ -173,11 +173,11 @@ impl Target {
             let taken = self.send_alone(loading(code, self.keeps))?;
             let first_line = code.split(|byte| *byte == b'\n').next().unwrap_or_default();
             if self.keeps && taken.written == 0 && taken.refused.is_empty() {
-                let library = first_line.escape_ascii();
+                let library = abridged(first_line);
                 eprintln!("the library {library} existed already, and was left alone");
             }
             for error in &taken.refused {
-                eprintln!("not imported: the library {}: {error}", first_line.escape_ascii());
+                eprintln!("not imported: the library {}: {error}", abridged(first_line));
             }
             (written, refused) = (written + taken.written, refused + taken.refused.len() as u64);
         }
@@ -267,7 +267,7 @@ impl Target {
 }
 
 fn failure(key: &[u8], error: &ClientError) -> Failure {
-    Failure::refused(format!("{}: {error}", key.escape_ascii()))
+    Failure::refused(format!("{}: {error}", abridged(key)))
 }
 
 /// The limit in a reply to CONFIG GET, where 0 is none. `None` if the user may not read it.

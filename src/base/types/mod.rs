@@ -95,7 +95,7 @@ pub use users::{
 };
 pub use value::{KeyType, VALUE_LEN_MAX};
 pub use version::{Consistency, Stamp, UnixTime, Version};
-pub use wording::{counted, counted_keys, join_host_port, size};
+pub use wording::{abridged, counted, counted_keys, join_host_port, size};
 pub use working_memory::{
     ARGUMENT_BYTES, Available, Consumer, FreeMemory, Gauge, NoMemory, ProcessSize, QueuePlace,
     REQUEST_COPIES, Reserved, Shortage, WorkingMemory,

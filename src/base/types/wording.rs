@@ -18,6 +18,15 @@ pub fn counted_keys(count: impl Display) -> String {
     counted(count, "key", "keys")
 }
 
+/// A key or another name for a message: escaped, and cut if it is very long.
+pub fn abridged(name: &[u8]) -> String {
+    const SHOWN_LEN_MAX: usize = 200;
+    match name.len() {
+        ..=SHOWN_LEN_MAX => name.escape_ascii().to_string(),
+        len => format!("{}... ({len} bytes)", name[..SHOWN_LEN_MAX].escape_ascii()),
+    }
+}
+
 /// A number of bytes with its unit (powers of 1024, as in all flags).
 pub fn size(bytes: u64) -> String {
     let units = [(30, "gb"), (20, "mb"), (10, "kb")];

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use nodesync_base::types::{Database, UnixTime};
+use nodesync_base::types::{Database, UnixTime, abridged};
 use nodesync_base::values::json::{CborError, Json};
 use nodesync_base::values::suggestions::Suggestions;
 use nodesync_base::values::{Collection, Object, STREAM_NAME_LEN_MAX};
@@ -207,7 +207,7 @@ impl LeftOut {
     /// INFO finds the key in this form, and leaves it out.
     pub fn quoted(&self) -> String {
         let Some((database, key)) = &self.key else { return self.reason.to_string() };
-        format!("'{}' in database {database}: {}", key.escape_ascii(), self.reason)
+        format!("'{}' in database {database}: {}", abridged(key), self.reason)
     }
 }
 
@@ -216,8 +216,8 @@ impl fmt::Display for LeftOut {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match &self.key {
             None => {}
-            Some((0, key)) => write!(f, "{}: ", key.escape_ascii())?,
-            Some((database, key)) => write!(f, "{} (database {database}): ", key.escape_ascii())?,
+            Some((0, key)) => write!(f, "{}: ", abridged(key))?,
+            Some((database, key)) => write!(f, "{} (database {database}): ", abridged(key))?,
         }
         self.reason.fmt(f)
     }

@@ -4,6 +4,7 @@
 //! checked against `TS.GET … LATEST`: the rule may be younger than the bucket, or the retention
 //! shorter.
 
+use nodesync_base::types::abridged;
 use nodesync_base::values::time_series::{
     Aggregator, BucketTotals, DuplicatePolicy, Float, Links, OpenBucket, Options, PART_SAMPLES,
     Rule, Sample,
@@ -49,7 +50,7 @@ impl Copying<'_> {
             if resume(rule, recent.as_ref(), sample_of(latest)) {
                 continue;
             }
-            let (key, destination) = (key.escape_ascii(), rule.destination.escape_ascii());
+            let (key, destination) = (abridged(key), abridged(&rule.destination));
             self.found.leave_out(format_args!(
                 "the open bucket of the rule from {key} to {destination}, which will summarize the \
                  retained samples instead: an RDB file or --follow brings it exactly"

@@ -6,6 +6,7 @@
 use std::mem;
 
 use nodesync_base::clock::wall_micros;
+use nodesync_base::types::abridged;
 use nodesync_base::values::{Group, Head, Pending, STREAM_NAME_LEN_MAX, Step, StreamId};
 use nodesync_client::Reply;
 
@@ -89,7 +90,7 @@ impl Copying<'_> {
     fn name<'r>(&self, key: &Key, about: &'r Reply) -> Result<&'r [u8], Failure> {
         let name = bytes(field(about, "name")).ok_or_else(|| self.strange())?;
         if name.len() > STREAM_NAME_LEN_MAX {
-            let key = key.escape_ascii();
+            let key = abridged(key);
             let text = format!("{key}: a group or a consumer has a name of {} bytes", name.len());
             return Err(Failure::refused(format!("{text}, more than {STREAM_NAME_LEN_MAX}")));
         }

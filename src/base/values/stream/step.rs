@@ -129,7 +129,7 @@ impl<'a> Step<'a> {
         }
     }
 
-    /// The key and the step of a command that [`StreamRef::steps`] has led to.
+    /// The key and the step of a command that an export may use to build a stream.
     pub fn of_command(command: &[&'a [u8]]) -> Option<(&'a [u8], Step<'a>)> {
         let id = |word: &[u8]| StreamId::parse(word, 0);
         let number = |word: &[u8]| str::from_utf8(word).ok()?.parse::<i64>().ok()?.try_into().ok();
@@ -139,6 +139,8 @@ impl<'a> Step<'a> {
             [b"XADD", key, new, ref words @ ..] if words.len() % 2 == 0 && !words.is_empty() => {
                 (key, Step::Add { id: id(new)?, words: words.to_vec() })
             }
+            [b"XTRIM", key, b"MAXLEN", count] => (key, Step::Keep { count: number(count)? }),
+            [b"XDEL", key, of] => (key, Step::Delete { id: id(of)? }),
             [b"XSETID", key, last, b"ENTRIESADDED", added, b"MAXDELETEDID", deleted] => (
                 key,
                 Step::SetHead { last: id(last)?, added: number(added)?, deleted: id(deleted)? },

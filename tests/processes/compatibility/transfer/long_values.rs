@@ -65,3 +65,14 @@ fn an_import_waits_while_the_log_fills_the_memory() {
     let import = format!("import --keep --node {} {}", cluster.nodes[0].port, file.display());
     assert_ends(&import, 0, &["imported 720 of 720 keys"]);
 }
+
+#[test]
+fn a_message_has_only_the_beginning_of_a_long_key() {
+    let _shared = shared();
+    let cluster = empty_cluster(1, &[]);
+    let file = cluster.scratch.path().join("export");
+    fs::write(&file, json!({ "key": "k".repeat(70_000), "value": "v" }).to_string()).unwrap();
+    let import = format!("import --node {} {}", cluster.nodes[0].port, file.display());
+    let said = assert_ends(&import, 1, &["not imported: kkk", "k... (70000 bytes): "]);
+    assert!(said.len() < 1_000, "{said}");
+}

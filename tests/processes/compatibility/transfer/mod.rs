@@ -11,6 +11,7 @@ mod indexes;
 mod json_lines;
 mod long_values;
 mod module_proxy;
+mod pending;
 pub mod sample;
 #[path = "../../../inputs/rdb/series_file.rs"]
 mod series_file;
