@@ -28,7 +28,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::Args;
-use nodesync_base::types::{counted, counted_keys};
+use nodesync_base::types::{abridged, counted, counted_keys};
 use nodesync_commands::rdb::Reason;
 use nodesync_node::config::{ConnectionArgs, ConnectionInfo, NodeList, millis};
 
@@ -157,7 +157,7 @@ impl Comparison {
         let pair = Pair {
             sides: [node, other],
             tolerance_ms,
-            ignores_idle_consumers: false,
+            is_replicated: false,
             unverified,
             outside_core,
             expiring_fields,
@@ -168,7 +168,7 @@ impl Comparison {
 
     /// The same comparison for a master and its replica.
     pub fn of_replica(mut self) -> Comparison {
-        self.pair.ignores_idle_consumers = true;
+        self.pair.is_replicated = true;
         self
     }
 
@@ -248,7 +248,7 @@ impl Comparison {
                 let text = format!(
                     "no difference found, but the items of {count} (the first is {}) cannot be \
                      compared between NodeSync and Redis. All other data is equal",
-                    first.escape_ascii()
+                    abridged(first)
                 );
                 Err(Failure::new(NO_VERDICT, text))
             }
@@ -276,7 +276,7 @@ impl Comparison {
     /// The first key of both servers whose type needs a module in Redis.
     pub fn outside_core(&self) -> Option<String> {
         let (key, of) = self.pair.outside_core.as_ref()?;
-        Some(format!("{}: {}", key.escape_ascii(), Reason::NotCore(of.name())))
+        Some(format!("{}: {}", abridged(key), Reason::NotCore(of.name())))
     }
 
     /// The first hash of the cluster with a field that expires.

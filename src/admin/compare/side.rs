@@ -311,8 +311,8 @@ pub struct Pair {
     /// Expiries that differ by up to this time count as equal.
     pub tolerance_ms: u64,
     /// True if one side is a replica of the other. Redis does not replicate a consumer that has got
-    /// no entry, and its next read creates it anyway.
-    pub ignores_idle_consumers: bool,
+    /// no entry, nor the deliveries of a consumer that reads its pending entries again.
+    pub is_replicated: bool,
     /// The number of filters and sketches whose items cannot be compared, and the first one.
     pub unverified: Option<(u64, Key)>,
     /// The first key of both sides whose type is outside Redis's core.

@@ -1,7 +1,6 @@
-//! Compares two streams: entries, head, groups, consumers, and the owner of each pending entry.
+//! Compares two streams: entries, head, groups, consumers, and pending entries.
 //!
-//! Not compared: times, counts of deliveries, and `entries-read`. They differ even between a Redis
-//! and its replicas.
+//! Not compared: times and `entries-read`. They differ even between a Redis and its replicas.
 
 use nodesync_base::values::StreamId;
 use nodesync_client::Reply;
@@ -16,11 +15,17 @@ const HEAD: [&str; 3] = ["last-generated-id", "entries-added", MAX_DELETED];
 
 const MAX_DELETED: &str = "max-deleted-entry-id";
 
+/// The places in an item of XRANGE or XPENDING: the id, and the fields or the consumer.
+const ID_AND_CONTENT: &[usize] = &[0, 1];
+
+/// The same, and the count of deliveries in an item of XPENDING.
+const WITH_DELIVERIES: &[usize] = &[0, 1, 3];
+
 /// The first difference of two streams in words, if they have one.
 pub fn difference(pair: &mut Pair, key: &[u8]) -> Result<Option<String>, Failure> {
     let entries =
         |start: &str, count: &str| Request::new("XRANGE", key).with([start, "+", "COUNT", count]);
-    if !have_equal_pages(pair, &entries)? {
+    if !have_equal_pages(pair, &entries, ID_AND_CONTENT)? {
         return Ok(Some(Paging::Stream.difference()));
     }
     let [first, second] = pair.ask(Request::new("XINFO STREAM", key))?;
@@ -44,7 +49,7 @@ pub fn difference(pair: &mut Pair, key: &[u8]) -> Result<Option<String>, Failure
     for (group, _) in first {
         let name = group.escape_ascii();
         // The pending entries name all consumers that are not idle.
-        if !pair.ignores_idle_consumers {
+        if !pair.is_replicated {
             let consumers = pair.ask(Request::new("XINFO CONSUMERS", key).with([group]))?;
             if named(&consumers[0], "name") != named(&consumers[1], "name") {
                 return Ok(Some(format!("the consumers of the group {name} differ")));
@@ -53,8 +58,11 @@ pub fn difference(pair: &mut Pair, key: &[u8]) -> Result<Option<String>, Failure
         let pending = |start: &str, count: &str| {
             Request::new("XPENDING", key).with([group]).with([start, "+", count])
         };
-        if !have_equal_pages(pair, &pending)? {
-            return Ok(Some(format!("the pending entries of the group {name} differ")));
+        let places = if pair.is_replicated { ID_AND_CONTENT } else { WITH_DELIVERIES };
+        if !have_equal_pages(pair, &pending, places)? {
+            let has_equal_owners = have_equal_pages(pair, &pending, ID_AND_CONTENT)?;
+            let what = if has_equal_owners { "delivery counts" } else { "pending entries" };
+            return Ok(Some(format!("the {what} of the group {name} differ")));
         }
     }
     Ok(None)
@@ -68,14 +76,19 @@ fn named<'r>(list: &'r Reply, other: &str) -> Vec<(&'r [u8], Option<&'r [u8]>)> 
     named
 }
 
-/// Pages through XRANGE or XPENDING, which `ask` makes of a first id and a count. Compares the id
-/// of each item, and what follows it: the fields of an entry, or the consumer.
-fn have_equal_pages(pair: &mut Pair, ask: &dyn Fn(&str, &str) -> Request) -> Result<bool, Failure> {
+/// Pages through XRANGE or XPENDING, which `ask` makes of a first id and a count. Compares these
+/// `places` of each item.
+fn have_equal_pages(
+    pair: &mut Pair,
+    ask: &dyn Fn(&str, &str) -> Request,
+    places: &[usize],
+) -> Result<bool, Failure> {
     let (mut start, mut count) = (Some(StreamId::MIN), FIRST_COUNT);
     while let Some(first_id) = start {
         let pages = pair.ask(ask(&first_id.to_string(), &count.to_string()))?;
-        let [first, second] =
-            pages.each_ref().map(|page| items(page).iter().map(|item| items(item).get(..2)));
+        let [first, second] = pages.each_ref().map(|page| {
+            items(page).iter().flat_map(|item| places.iter().map(|place| items(item).get(*place)))
+        });
         if !first.eq(second) {
             return Ok(false);
         }

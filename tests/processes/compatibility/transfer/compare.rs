@@ -82,13 +82,15 @@ fn compare_sees_all_of_a_stream_and_of_a_bloom_filter() {
         fill(client);
         say(
             client,
-            "BF.ADD filter a, COPY stream head, COPY stream consumers, COPY long:stream end",
+            "BF.ADD filter a, COPY stream head, COPY stream consumers, COPY long:stream end, \
+             COPY stream counts",
         );
     }
     assert_equal(first.port, second.port);
     say(&mut first.resp(), "XADD long:stream 301-0 a 1, XACK end g 99-0");
     let changes = "XADD long:stream 301-0 a 2, BF.ADD filter b, XSETID head 9-9, \
-                   XGROUP DELCONSUMER consumers group bob";
+                   XGROUP DELCONSUMER consumers group bob, \
+                   XCLAIM counts group ann 0 1-1 RETRYCOUNT 9";
     say(&mut second.resp(), changes);
     let named = [
         "long:stream: the entries differ",
@@ -96,7 +98,8 @@ fn compare_sees_all_of_a_stream_and_of_a_bloom_filter() {
         "filter: the payloads of DUMP differ",
         "head: last-generated-id differs",
         "consumers: the consumers of the group group differ",
-        "different: 5 ",
+        "counts: the delivery counts of the group group differ",
+        "different: 6 ",
     ];
     assert_ends(&format!("compare --node {} --with {}", first.port, second.port), 1, &named);
 }
