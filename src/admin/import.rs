@@ -46,7 +46,6 @@ use super::progress::Progress;
 use super::servers::{Servers, SourceLoginArgs};
 use destination::Destination;
 use documents::KeyRule;
-use expiries::Held;
 use found::Found;
 use source::Copying;
 use target::Target;
@@ -127,7 +126,7 @@ pub fn run(args: &ImportArgs) -> Result<(), Failure> {
                 copy(address, login, args.from_db, &mut target, &mut found).map_err(with_remedy)?;
         }
         (None, Some(path)) => file::import(path, rule, &mut target, &mut found)?,
-        (None, None) => return follow::release::run(&destination, Held::Fields),
+        (None, None) => return follow::release::run_after_kill(&destination),
     }
     finish(target, found, &destination, doubt)
 }

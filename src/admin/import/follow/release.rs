@@ -6,7 +6,7 @@
 use nodesync_client::{Connection, Reply};
 
 use crate::admin::import::destination::Destination;
-use crate::admin::import::expiries::{Held, released};
+use crate::admin::import::expiries::{Held, Shift};
 use crate::admin::reply::{items, number, page, strings};
 use crate::admin::{Failure, contents};
 
@@ -19,19 +19,28 @@ const FIELDS_COUNT: &[u8] = b"200";
 
 type Words = Vec<Vec<u8>>;
 
-/// Releases what may be held, in all databases.
+/// Releases what this process has held, in all databases.
 pub fn run(destination: &Destination, held: Held) -> Result<(), Failure> {
+    release_all(destination, held, &[Shift::KEYS])
+}
+
+/// Releases what a killed import may have held, also one of an earlier version.
+pub fn run_after_kill(destination: &Destination) -> Result<(), Failure> {
+    release_all(destination, Held::Fields, &[Shift::KEYS, Shift::FIELDS])
+}
+
+fn release_all(destination: &Destination, held: Held, key_shifts: &[Shift]) -> Result<(), Failure> {
     if held == Held::Nothing {
         return Ok(());
     }
     let release = || {
-        let mut zero = Release { destination, connection: None, database: 0 };
+        let mut zero = Release { destination, connection: None, database: 0, key_shifts };
         // After a strong read, INFO lists all databases that have keys.
         zero.ask_all(&[words(&[b"DBSIZE"])])?;
         let node = zero.connection.as_mut().expect("it has just answered");
         let mut count = 0;
         for database in contents::databases(&destination.address, node)? {
-            count += Release { destination, connection: None, database }.run(held)?;
+            count += Release { destination, connection: None, database, key_shifts }.run(held)?;
         }
         Ok(count)
     };
@@ -46,6 +55,8 @@ struct Release<'a> {
     destination: &'a Destination,
     connection: Option<Connection>,
     database: u32,
+    /// The shifts by which the expiry of a key may be held.
+    key_shifts: &'a [Shift],
 }
 
 impl Release<'_> {
@@ -69,8 +80,9 @@ impl Release<'_> {
 
     fn release_keys(&mut self, keys: &[&[u8]]) -> Result<usize, Failure> {
         let asked: Vec<Words> = keys.iter().map(|key| words(&[b"PEXPIRETIME", key])).collect();
+        let shifts = self.key_shifts;
         let release = |(key, expiry): (&&[u8], &Reply)| {
-            Some(words(&[b"PEXPIREAT", key, &real_expiry(expiry)?, b"XX", b"LT"]))
+            Some(words(&[b"PEXPIREAT", key, &real_expiry(expiry, shifts)?, b"XX", b"LT"]))
         };
         let expiries = self.ask_all(&asked)?;
         let releases: Vec<Words> = keys.iter().zip(&expiries).filter_map(release).collect();
@@ -93,7 +105,7 @@ impl Release<'_> {
                 asked.extend(strings(fields).map(ask));
             }
             let release = |(asked, reply): (&Words, &Reply)| {
-                let expiry = real_expiry(items(reply).first()?)?;
+                let expiry = real_expiry(items(reply).first()?, &[Shift::FIELDS])?;
                 Some(words(&[b"HPEXPIREAT", &asked[1], &expiry, b"LT", b"FIELDS", b"1", &asked[4]]))
             };
             let expiries = self.ask_all(&asked)?;
@@ -109,9 +121,10 @@ impl Release<'_> {
     }
 }
 
-/// The real expiry as an argument, if the one in this reply is held.
-fn real_expiry(reply: &Reply) -> Option<Vec<u8>> {
-    released(number(Some(reply))?).map(|expiry| expiry.to_string().into_bytes())
+/// The real expiry as an argument, if the one in this reply is held by one of these shifts.
+fn real_expiry(reply: &Reply, shifts: &[Shift]) -> Option<Vec<u8>> {
+    let expiry = number(Some(reply))?;
+    shifts.iter().find_map(|shift| shift.released(expiry)).map(|real| real.to_string().into_bytes())
 }
 
 fn words(words: &[&[u8]]) -> Words {

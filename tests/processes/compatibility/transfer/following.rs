@@ -239,6 +239,31 @@ fn following_stops_at_a_gap_and_at_a_write_that_it_must_not_or_cannot_repeat() {
 }
 
 #[test]
+fn following_changes_no_distant_expiry_of_the_source_or_of_the_cluster() {
+    let _shared = shared();
+    let Some(redis) = Redis::start(&AT_ONCE) else { return };
+    let cluster = empty_cluster(1, &[]);
+    let (port, node) = (cluster.nodes[0].port, &mut cluster.nodes[0].resp());
+    let expiries = [LATER, 36_000_000_000_000, 36_700_000_000_000, 40_000_000_000_000];
+    for at in expiries {
+        say(node, &format!("SET own:{at} 1 PXAT {at}"));
+        redis.call(&format!("SET copied:{at} 1 PXAT {at}"));
+    }
+    let following = Following::start(redis.port.number, port, "");
+    expiries.iter().for_each(|at| _ = redis.call(&format!("SET repeated:{at} 1 PXAT {at}")));
+    following.end();
+    for at in expiries {
+        for key in ["own", "copied", "repeated"] {
+            assert_eq!(ask(node, &format!("PEXPIRETIME {key}:{at}")).number(), Some(at), "{key}");
+        }
+    }
+    // A killed import of 0.4.0 has held this one.
+    say(node, &format!("FLUSHALL, SET held 1 PXAT {}", LATER + 35_000_000_000_000));
+    assert_ends(&format!("import --node {port} --release-ttls"), 0, &["released 1 "]);
+    assert_eq!(ask(node, "PEXPIRETIME held").number(), Some(LATER));
+}
+
+#[test]
 fn a_source_may_have_a_user_and_tls_and_a_killed_import_can_be_cleaned_up() {
     let _shared = shared();
     let cluster = empty_cluster(1, &[]);
