@@ -17,11 +17,11 @@ use nodesync_node::config::{
     is_list, is_overruled, setting_name, setting_values, settings, unknown_variables,
     without_empty_variables, without_secrets,
 };
-use nodesync_node::{AccessFiles, MemoryLimits, read_declared_users, survey};
+use nodesync_node::{AccessFiles, FoundData, MemoryLimits, read_declared_users, survey};
 use nodesync_persistence::archive::objects;
 use nodesync_raft::wal::{DataDir, FileDisk};
 
-use super::Failure;
+use super::{Failure, seed};
 
 /// What to do with the settings.
 #[derive(Debug, Subcommand)]
@@ -89,42 +89,46 @@ pub fn checked_config(args: NodeArgs) -> Result<(Config, AccessFiles), String> {
 pub fn check_all(args: NodeArgs, problems: &mut Problems) -> String {
     let config = Config::draft(args, problems);
     config.warnings().iter().for_each(|text| eprintln!("nodesync: {text}"));
-    let (_, source) = check_start(&config, problems);
+    let (_, found) = check_start(&config, problems);
+    problems.check(seed::check_extend(&config));
     if let Some(plan) = &config.backups {
         problems.check(check_location("--backup-dir", &plan.dir));
     }
     if let Some(plan) = &config.archive {
         problems.check(check_location("--archive", &plan.location));
     }
-    describe(&config, source)
+    describe(&config, &found)
 }
 
 /// Runs the checks of a start that take neither the port nor the lock, with the code of the start.
-/// Returns the files that it has read, and the file to preload.
+/// Returns the files that it has read, and the data that is not the node's own.
 fn check_start<'a>(
     config: &'a Config,
     problems: &mut Problems,
-) -> (Option<AccessFiles>, Option<&'a Path>) {
+) -> (Option<AccessFiles>, FoundData<'a>) {
     let certificates = problems.check(config.certificates().map(Some));
     let acl_file = problems.check(read_declared_users(config));
     problems.check(MemoryLimits::new(config).map(drop));
     if !config.chooses_id() {
         problems.check(DataDir::check_id(&config.dir, config.id));
     }
-    let source = problems.check(survey(config)).load;
-    (certificates.map(|certificates| AccessFiles { certificates, acl_file }), source)
+    let found = problems.check(survey(config));
+    (certificates.map(|certificates| AccessFiles { certificates, acl_file }), found)
 }
 
-/// Describes a node that can start, and that first loads `source`.
-fn describe(config: &Config, source: Option<&Path>) -> String {
-    let load = source.map(|it| format!(" It first loads {}.", it.display())).unwrap_or_default();
+/// Describes a node that can start, and what it does with the data that it has found.
+fn describe(config: &Config, found: &FoundData<'_>) -> String {
+    let load = found.load.map(|it| format!(" It first loads {}.", it.display()));
+    let unloaded =
+        found.unloaded.as_ref().map(|it| format!(" It lacks the data in {}.", it.display()));
+    let (load, unloaded) = (load.unwrap_or_default(), unloaded.unwrap_or_default());
     let Config { id, peers, join, dir, .. } = config;
     let node = if config.chooses_id() { "A node".into() } else { format!("Node {id}") };
     let role = match join {
         Some(member) => format!("{node} can join the cluster of {}", member.address()),
         None => format!("{node} of {} can start", peers.len() + 1),
     };
-    format!("{role}; its data is in {}.{load}", dir.display())
+    format!("{role}; its data is in {}.{load}{unloaded}", dir.display())
 }
 
 /// Checks that a directory takes files, or that the settings for S3 are complete.

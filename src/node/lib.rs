@@ -175,7 +175,7 @@ pub use frontend::external::{
 #[doc(hidden)] // For the program and its tools.
 pub use lifecycle::declared_users::read as read_declared_users;
 #[doc(hidden)] // For the program and its tools.
-pub use lifecycle::directory::survey;
+pub use lifecycle::directory::{FoundData, survey};
 #[doc(hidden)] // For the program and its tools.
 pub use lifecycle::soundness::{Findings, data_dir_error, load_error, wal_error};
 #[doc(hidden)] // For the program and its tools.
@@ -396,6 +396,9 @@ impl Node {
         // A node that has failed may never become idle: its disk may be the cause.
         while !idle() && Instant::now() < deadline && !shared.stop.has_failed() {
             std::thread::sleep(Duration::from_millis(1));
+        }
+        if !shared.core.pops.is_idle() {
+            log::warn!(target: "NodeSync", "Elements that were popped for clients may be lost");
         }
     }
 

@@ -29,6 +29,7 @@ pub struct Encoder<W: Write> {
     is_for_replica: bool,
     /// The first key that was written in NodeSync's own form.
     first_own_value: Option<LeftOut>,
+    has_module_values: bool,
     /// The database of the latest key.
     selected: Option<Database>,
     keys: u64,
@@ -52,6 +53,7 @@ impl<W: Write> Encoder<W> {
             writes_own_values: false,
             is_for_replica: false,
             first_own_value: None,
+            has_module_values: false,
             selected: None,
             keys: 0,
         })
@@ -122,6 +124,7 @@ impl<W: Write> Encoder<W> {
             (None, Some(string)) => Writable::String(string),
             (None, None) => return Ok(None),
         };
+        self.has_module_values |= value.type_number() == types::MODULE_2;
         self.begin_key(record, value.type_number())?;
         run_to_end(value.write(&mut self.output))?;
         Ok(value.loss().filter(|_| !self.is_for_replica).map(left_out))
@@ -186,6 +189,11 @@ impl<W: Write> Encoder<W> {
     /// The first key that has got NodeSync's own form, with the reason.
     pub fn first_own_value(&self) -> Option<&LeftOut> {
         self.first_own_value.as_ref()
+    }
+
+    /// True if it has written a JSON document, a time series or suggestions.
+    pub fn has_module_values(&self) -> bool {
+        self.has_module_values
     }
 
     /// Ends the file with its checksum, and returns the writer, which it does not flush.

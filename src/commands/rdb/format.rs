@@ -20,6 +20,8 @@ pub enum Family {
 /// A version that can be written, named by the oldest server that loads it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Format {
+    /// RDB 9, which has neither functions nor the counters of streams and their groups.
+    Redis62,
     /// RDB 10, which every later Redis and every Valkey loads too.
     Redis70,
     /// RDB 12, with the expiries of fields. Valkey refuses it.
@@ -34,6 +36,7 @@ impl Format {
     /// Its number in a header.
     pub fn version(self) -> u16 {
         match self {
+            Format::Redis62 => 9,
             Format::Redis70 => 10,
             Format::Redis74 => 12,
             Format::Redis88 => 14,
@@ -43,7 +46,7 @@ impl Format {
 
     /// True if it gets the older of the two forms that `listpack` describes.
     pub(super) fn pads_listpacks(self) -> bool {
-        matches!(self, Format::Redis70 | Format::Redis74)
+        matches!(self, Format::Redis62 | Format::Redis70 | Format::Redis74)
     }
 }
 

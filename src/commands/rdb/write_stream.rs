@@ -63,15 +63,20 @@ pub async fn write_stream(
     let head = stream.head();
     out.count(stream.entries().len())?;
     write_id(head.last, out)?;
-    write_id(stream.ends().map_or(StreamId::MIN, |(first, _)| first), out)?;
-    write_id(head.deleted, out)?;
-    out.length(head.added)?;
+    let has_counters = format != Format::Redis62;
+    if has_counters {
+        write_id(stream.ends().map_or(StreamId::MIN, |(first, _)| first), out)?;
+        write_id(head.deleted, out)?;
+        out.length(head.added)?;
+    }
     out.count(stream.group_count())?;
     for (name, Group { last, read }) in stream.groups() {
         out.long_string(name).await?;
         write_id(last, out)?;
-        // An unknown count is written as -1.
-        out.length(read.unwrap_or(u64::MAX))?;
+        if has_counters {
+            // An unknown count is written as -1.
+            out.length(read.unwrap_or(u64::MAX))?;
+        }
         write_members(stream, name, format, out).await?;
     }
     if format == Format::Redis88 { write_producers(stream, out).await } else { Ok(()) }
@@ -227,7 +232,7 @@ async fn write_members(
             stream.consumer(group, name).unwrap_or(Consumer { seen: 0, active: None });
         out.long_string(name).await?;
         out.time(seen)?;
-        if format != Format::Redis70 {
+        if !matches!(format, Format::Redis62 | Format::Redis70) {
             out.optional_time(active)?;
         }
         if let Some(ids) = owned.unindexed {

@@ -69,6 +69,7 @@ impl Writable<'_> {
             (Kind::Hash, Format::Redis74 | Format::Redis88) if has_expiries => types::HASH_METADATA,
             (Kind::Hash, Format::Valkey9) if has_expiries => types::HASH_2,
             (Kind::Hash, _) => types::HASH,
+            (Kind::Stream, Format::Redis62) => types::STREAM_LISTPACKS,
             (Kind::Stream, Format::Redis70) => types::STREAM_LISTPACKS_2,
             (Kind::Stream, Format::Redis74 | Format::Valkey9) => types::STREAM_LISTPACKS_3,
             (Kind::Stream, Format::Redis88) => types::STREAM_LISTPACKS_5,
@@ -81,7 +82,9 @@ impl Writable<'_> {
             return has_newer_rule(series).then_some(Reason::NewerRule);
         }
         let Writable::Collection { collection, format, now } = self else { return None };
-        if format == Format::Redis70 && collection.next_deadline(now.0).is_some() {
+        if matches!(format, Format::Redis62 | Format::Redis70)
+            && collection.next_deadline(now.0).is_some()
+        {
             return Some(Reason::FieldExpiries);
         }
         let stream = collection.stream()?;

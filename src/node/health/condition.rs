@@ -182,7 +182,7 @@ kinds! {
     TwoVoters: "two_voters", Warning;
     /// An edit has left a mistake in a member's configuration file.
     ConfigInvalid: "config_invalid", Warning;
-    /// A new member has found an RDB file, an AOF or another data directory, and not loaded it.
+    /// A member has found an RDB file, an AOF or another data directory, and not loaded it.
     DataNotLoaded: "data_not_loaded", Warning;
     /// The dump file is still that of Redis, or over a day old.
     DumpStale: "dump_stale", Warning;

@@ -58,8 +58,11 @@ pub fn conditions(id: u32, report: &Report) -> Vec<Condition> {
         let remedy = "mend that, and repeat `BGSAVE`. Until then, use `nodesync backup`";
         add(Kind::SaveFailed, report.text("dump_error"), remedy);
     }
+    let is_from_redis = report.is("dump_written_by", "redis");
     if let Some(seconds) = report.number("dump_age_seconds")
-        && (seconds > DUMP_SECONDS_MAX || report.is("dump_written_by", "redis"))
+        && (seconds > DUMP_SECONDS_MAX || is_from_redis)
+        // Redis's file may then be newer than the node's data, and SAVE is no remedy for that.
+        && (!is_from_redis || report.is("unloaded_data", "-"))
     {
         let file = report.text("dump_file");
         let text = format!("renews {file} only on request, and it is {} old", age(seconds));

@@ -1,9 +1,9 @@
-//! Keeps a new node from silently serving an empty database beside existing data.
+//! Keeps a node from silently serving an empty or outdated database beside other data.
 //!
 //! That data may be an RDB or AOF file of Redis, or a node's directory under another path. Before a
 //! start, [`survey`] looks in and around the data directory. It decides whether the node loads the
-//! data, refuses to start, or starts empty with a warning. For the health rules, this file also
-//! remembers data that was not loaded, and finds an AOF that Redis has left.
+//! data, refuses to start, or starts without the data and warns. For the health rules, this file
+//! also remembers data that was not loaded, and finds an AOF that Redis has left.
 //!
 //! A temporary, *private* node loads the data (`--preload`) before the real one starts. A
 //! `PreloadMark` in the directory shows that such a load is unfinished.
@@ -11,14 +11,16 @@
 use std::ffi::OsString;
 use std::fs;
 use std::io::Read;
-use std::os::unix::ffi::OsStringExt;
+use std::os::unix::ffi::{OsStrExt, OsStringExt};
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
+use nodesync_client::tls::stamp;
 use nodesync_commands::rdb::{Decoder, Item};
 use nodesync_raft::wal::{DataDir, PreloadMark};
 
 use crate::config::{Config, DATA_DIRS, PreloadPhase};
-use crate::process::dump_file::{is_own_dump, keep_as};
+use crate::process::dump_file::{RedisHead, is_own_dump, keep_as, originals};
 
 /// The file in the data directory that holds the path of the data which the node did not load.
 const UNLOADED: &str = "unloaded";
@@ -44,8 +46,9 @@ pub fn survey(config: &Config) -> Result<FoundData<'_>, String> {
     let load = config.process.preload().filter(|path| config.starts_alone() || !is_own_dump(path));
     let is_chosen = given.values.contains_key("preload");
     match load {
-        _ if is_private || !is_marked && DataDir::exists(&config.dir) => {
-            return Ok(FoundData::default());
+        _ if is_private => return Ok(FoundData::default()),
+        _ if !is_marked && DataDir::exists(&config.dir) => {
+            return Ok(FoundData { load: None, unloaded: later_data(config, is_chosen)? });
         }
         None if is_marked => return Err(mark.refusal()),
         None if is_chosen => return Ok(FoundData::default()),
@@ -94,6 +97,57 @@ pub fn survey(config: &Config) -> Result<FoundData<'_>, String> {
     }
     let unloaded = redis_data(config).filter(|_| load.is_none()).or_else(|| other_port(config));
     Ok(FoundData { load, unloaded })
+}
+
+/// Finds a file that Redis has written after the node's last write, as it does after a way back.
+///
+/// # Errors
+/// Redis has certainly run in the place of a single node, and no `--preload` has chosen the data.
+/// Clients would write to outdated data, and nothing could merge the two histories afterwards.
+fn later_data(config: &Config, is_chosen: bool) -> Result<Option<PathBuf>, String> {
+    let modified = |path: &Path| stamp(path).map(|(time, _)| time);
+    let mut log = files_at(&config.dir);
+    // The directory may also hold Redis's files, and the text of `--logfile`.
+    log.retain(|path| path.file_name().is_some_and(|it| it.as_bytes().starts_with(b"wal-")));
+    let Some(last_write) = log.iter().filter_map(|path| modified(path)).max() else {
+        return Ok(None);
+    };
+    let is_later = |path: &Path| modified(path) > Some(last_write) && has_data(path);
+    // A copy of the volume renews the time of each file, but not the time inside an RDB file.
+    let is_saved_later = |path: &Path| {
+        let saved_at = RedisHead::read(path).and_then(|head| head.saved_at);
+        saved_at.is_some_and(|at| at + Duration::from_secs(1) > last_write)
+    };
+    // An AOF has no such time, so it is only a reason to warn.
+    let later_aof = stale_aof(config).filter(|aof| files_at(aof).iter().any(|it| is_later(it)));
+    let Some(dump) = config.dump_file().filter(|it| is_later(it) && is_saved_later(it)) else {
+        return Ok(later_aof);
+    };
+    if is_chosen || !config.starts_alone() {
+        return Ok(later_aof.or(Some(dump)));
+    }
+    let (dump, dir) = (dump.display(), config.dir.display());
+    Err(format!(
+        "Redis has saved {dump} after this node's last write: move {dir} away to load Redis's \
+         data, or add --preload \"\" to keep the node's"
+    ))
+}
+
+/// The server in whose place the node runs, as long as one of its RDB files is there.
+pub fn replaced_server(config: &Config) -> Option<RedisHead> {
+    let dump = config.dump_file()?;
+    let mut files = stale_aof(config).map(|aof| files_at(&aof)).unwrap_or_default();
+    files.extend(originals(&dump));
+    files.push(dump);
+    files.iter().filter_map(|path| RedisHead::read(path)).max_by_key(|head| head.saved_at)
+}
+
+/// The files in a directory, or else the path itself.
+fn files_at(path: &Path) -> Vec<PathBuf> {
+    match path.read_dir() {
+        Ok(files) => files.flatten().map(|file| file.path()).collect(),
+        Err(_) => vec![path.to_owned()],
+    }
 }
 
 fn check_source(config: &Config, source: &Path) -> Result<(), String> {
@@ -169,7 +223,7 @@ fn has_shards(file: &Path) -> bool {
     text.lines().filter(|line| line.split_whitespace().nth(8).is_some()).count() > 1
 }
 
-/// Warns that a new node lacks the data at `path`, and remembers that for later starts.
+/// Warns that the node lacks the data at `path`, and remembers that for later starts.
 pub fn note_unloaded(config: &Config, path: &Path) {
     let (name, port) = (path.display(), config.port);
     if DataDir::exists(path) || is_own_dump(path) {
@@ -183,9 +237,9 @@ pub fn note_unloaded(config: &Config, path: &Path) {
     }
     let write =
         |path: PathBuf| fs::write(config.dir.join(UNLOADED), path.into_os_string().into_vec());
-    // Keep a node's own dump under a second name: the next SAVE would replace the only copy.
-    let lasting_name =
-        || if is_own_dump(path) { keep_as(path, UNLOADED) } else { std::path::absolute(path) };
+    // Keep a dump under a second name: the next SAVE would put other data under the first one.
+    let is_dump = is_own_dump(path) || config.dump_file().is_some_and(|dump| dump == path);
+    let lasting_name = || if is_dump { keep_as(path, UNLOADED) } else { std::path::absolute(path) };
     // A node that joins gets the data of its cluster.
     if config.join.is_none()
         && let Err(error) = lasting_name().and_then(write)

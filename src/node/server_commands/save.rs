@@ -14,7 +14,8 @@ use nodesync_protocol::Reply;
 use nodesync_service::{Answer, Request};
 
 use super::backup_writer::{self, stopping};
-use super::sync::{RdbFile, RdbReader};
+use super::sync::RdbFile;
+use crate::lifecycle::directory::replaced_server;
 use crate::process::atomic_file::replace;
 use crate::process::dump_file::keep_original;
 use crate::state::saves::{AfterSave, SaveStart};
@@ -79,9 +80,8 @@ fn write(shared: &Shared, path: &Path) -> io::Result<u64> {
         _ => {}
     }
     let (changes, (ready, pending)) = (shared.store.counters.changes(), bounded(1));
-    backup_writer::start(shared, RdbFile::new(RdbReader::Save), move |stream| {
-        _ = ready.send(stream)
-    })?;
+    let file = RdbFile::for_save(replaced_server(&shared.config));
+    backup_writer::start(shared, file, move |stream| _ = ready.send(stream))?;
     let mut stream = pending.recv().map_err(|_| stopping())??;
     replace(path, shared.boot.incarnation(), 0o666, |file| {
         while let Some(piece) = stream.next_piece()? {

@@ -5,7 +5,8 @@
 //! The thread first finds the oldest RDB version that holds all data, and the file's length. So a
 //! client learns before the first byte that some data cannot be written, and never gets a file that
 //! silently lacks it. SAVE instead writes such data in forms that only NodeSync reads, and warns,
-//! because a backup job needs its file.
+//! because a backup job needs its file. That file is also the way back, so SAVE prefers the
+//! versions that the replaced server loads, and warns if none of them holds the data.
 //!
 //! In a cluster of several Raft groups, a node has only the hash slots of its own group. It refuses
 //! a reader that expects all slots.
@@ -28,7 +29,7 @@ use nodesync_store::Snapshot;
 use super::backup;
 use super::backup_writer::{BackupFormat, ByteCounter};
 use crate::clients::registry::{BackupState, ConnectedClient};
-use crate::process::dump_file::MARK;
+use crate::process::dump_file::{MARK, RedisHead};
 use crate::state::shared::Shared;
 use crate::version::VERSION;
 
@@ -123,7 +124,7 @@ fn libraries_file(libraries: &Libraries) -> io::Result<Vec<u8>> {
 
 /// The reader of an RDB file.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub enum RdbReader {
+enum RdbReader {
     /// A client of SYNC.
     Client,
     /// The dump file of SAVE.
@@ -150,12 +151,16 @@ pub struct RdbFile {
     format: Format,
     /// One time for all passes, so that they leave out the same expired keys.
     now: UnixTime,
+    /// For SAVE: the server in whose place the node runs, if that is known.
+    replaced: Option<RedisHead>,
+    /// The latest data that has needed a newer format.
+    newest_data: Option<String>,
 }
 
 /// The result of one pass over a snapshot.
 enum RdbPass {
     /// The file has all data. The warning says what Redis would do with the file of SAVE.
-    Whole { warning: Option<String> },
+    Whole { warning: Option<String>, has_module_values: bool },
     /// The format cannot hold this data.
     StoppedAt(LeftOut),
 }
@@ -178,34 +183,49 @@ impl BackupFormat for RdbFile {
         if !self.reader.has_its_slots(snapshot.layout()) {
             return Err(io::Error::other(SEVERAL_GROUPS));
         }
+        if self.replaced.is_some_and(|server| !server.loads(Format::Redis70)) {
+            match snapshot.metadata().libraries.iter().next() {
+                Some(library) => self.newest_data = Some(format!("the library {}", library.name)),
+                None => self.format = Format::Redis62,
+            }
+        }
+        let is_for_valkey = self.has_replaced_valkey();
         while let RdbPass::StoppedAt(left_out) = self.encode(snapshot, counter)? {
             counter.len = 0;
             self.format = match (&left_out.reason, self.format) {
                 _ if self.is_for_replica() => return Err(io::Error::other(left_out.quoted())),
-                (Reason::FieldExpiries, Format::Redis70) => Format::Redis74,
+                (Reason::FieldExpiries | Reason::DisputedLength, Format::Redis70)
+                    if is_for_valkey =>
+                {
+                    Format::Valkey9
+                }
+                (Reason::FieldExpiries, Format::Redis62 | Format::Redis70) => Format::Redis74,
                 (
                     Reason::StreamState | Reason::DisputedLength,
-                    Format::Redis70 | Format::Redis74,
+                    Format::Redis62 | Format::Redis70 | Format::Redis74 | Format::Valkey9,
                 ) => Format::Redis88,
                 _ => {
                     let remedy = "nodesync export --form rdb writes the other keys";
                     return Err(io::Error::other(format!("{}: {remedy}", left_out.quoted())));
                 }
             };
+            self.newest_data = Some(left_out.to_string());
         }
         Ok(())
     }
 
     fn write(&self, snapshot: Snapshot, out: &mut dyn Write) -> io::Result<()> {
-        if let RdbPass::Whole { warning: Some(warning) } = self.encode(&snapshot, out)? {
-            log::warn!(target: "NodeSync", "Only NodeSync loads all of the saved file. {warning}");
+        if let RdbPass::Whole { warning, has_module_values } = self.encode(&snapshot, out)?
+            && self.reader == RdbReader::Save
+        {
+            self.warn_of_way_back(warning, has_module_values);
         }
         Ok(())
     }
 }
 
 impl RdbFile {
-    pub fn new(reader: RdbReader) -> RdbFile {
+    fn new(reader: RdbReader) -> RdbFile {
         let (format, now) = match reader {
             // Leave out no expired key: only the replication stream removes a replica's keys. By
             // the log's time, a key that this clock calls expired may still get a write or a longer
@@ -215,7 +235,38 @@ impl RdbFile {
                 (Format::Redis70, wall_micros() / 1000)
             }
         };
-        RdbFile { reader, format, now: UnixTime(now) }
+        RdbFile { reader, format, now: UnixTime(now), replaced: None, newest_data: None }
+    }
+
+    /// The dump file of a node in the place of this server.
+    pub fn for_save(replaced: Option<RedisHead>) -> RdbFile {
+        RdbFile { replaced, ..RdbFile::new(RdbReader::Save) }
+    }
+
+    fn has_replaced_valkey(&self) -> bool {
+        self.replaced.is_some_and(|server| server.is_valkey)
+    }
+
+    /// Logs each reason why Redis or Valkey may not load all of the file of SAVE.
+    fn warn_of_way_back(&self, warning: Option<String>, has_module_values: bool) {
+        if let Some(warning) = warning {
+            log::warn!(target: "NodeSync", "Only NodeSync loads all of the saved file. {warning}");
+        }
+        if has_module_values {
+            log::warn!(
+                target: "NodeSync",
+                "The saved file has JSON, time series or suggestions: a server without their \
+                 modules refuses it"
+            );
+        }
+        let refuser = match self.replaced {
+            Some(server) if !server.loads(self.format) => "The replaced server refuses",
+            None if self.format != Format::Redis70 => "Valkey and older versions of Redis refuse",
+            _ => return,
+        };
+        let cause = self.newest_data.as_ref().map(|data| format!(" because of {data}"));
+        let (version, cause) = (self.format.version(), cause.unwrap_or_default());
+        log::warn!(target: "NodeSync", "{refuser} the saved file: it has version {version}{cause}");
     }
 
     fn is_for_replica(&self) -> bool {
@@ -244,7 +295,7 @@ impl RdbFile {
         for Library { name, code, .. } in metadata.libraries.iter() {
             let loss = match self.reader {
                 RdbReader::Client | RdbReader::Shard => None,
-                RdbReader::Save => library_loss(name.as_bytes(), code, false),
+                RdbReader::Save => library_loss(name.as_bytes(), code, self.has_replaced_valkey()),
                 RdbReader::Replica { is_valkey, .. } => {
                     library_loss(name.as_bytes(), code, is_valkey)
                 }
@@ -271,6 +322,7 @@ impl RdbFile {
                 warning.get_or_insert_with(|| "Redis skips its indexes and dictionaries".into());
             }
         }
-        encoder.finish().map(|_| RdbPass::Whole { warning })
+        let has_module_values = encoder.has_module_values();
+        encoder.finish().map(|_| RdbPass::Whole { warning, has_module_values })
     }
 }

@@ -13,6 +13,7 @@ mod password_variables;
 mod renames;
 mod save;
 mod stock;
+mod way_back;
 
 use std::fs;
 use std::io::{BufRead, BufReader, Write};
