@@ -14,16 +14,20 @@ use nodesync_base::clock::wall_micros;
 use nodesync_base::types::groups::Layout;
 use nodesync_base::types::{Founding, GroupId, Index, Level, counted};
 use nodesync_node::config::Config;
-use nodesync_persistence::Snapshots;
+use nodesync_persistence::{Snapshots, verify};
 use nodesync_raft::replica::{HardState, WalRecord};
-use nodesync_raft::wal::{DataDir, FileDisk, Identity, Wal};
+use nodesync_raft::wal::{DataDir, FileDisk, Identity, OfflineLog, Survey, Wal};
 use nodesync_store::{Resolution, Snapshot};
 
-use super::Failure;
 use super::backup::earlier_loss;
+use super::{Failure, spill};
 
 /// The most entries per second. No cluster is faster.
 const ENTRIES_MAX: u64 = 1_000_000;
+
+/// The remedy for a cluster of one group whose settings stem from its time as one of several.
+const DROP_EXTEND: &str = "a cluster of one group extends no other: remove `extend` from the \
+                           settings of all its nodes";
 
 /// An index that no log with this state can have reached by now.
 fn index_ahead(snapshot: &Snapshot, now_ms: u64) -> Index {
@@ -126,11 +130,20 @@ pub fn among_groups(
         // No group is left to ask. The eventual writes that waited for the locks take effect.
         return Ok((snapshot.resolved(&Resolution::default())?.alone(), role));
     }
-    let role = format!(
+    let mut role = format!(
         "{held}\nIt takes the place of group {own}, and serves its slots once all other groups \
          have confirmed them. Slots that have moved to the group since then come back empty: \
          `nodesync status` names them. For a separate cluster, repeat this with --alone.{loss}"
     );
+    // The other groups take the metadata of the latest founding, however old its content is.
+    if snapshot.layout().is_some_and(Layout::keeps_metadata) {
+        role += &format!(
+            "\nWARNING: group {own} keeps the users, passwords, functions, indexes and settings of \
+             the whole cluster. Once this node starts, they go back to this state in ALL groups: \
+             deleted users can log in again. First save the present ones at a node of another \
+             group, with `ACL LIST` and `nodesync backup --single-group`."
+        );
+    }
     Ok((snapshot, role))
 }
 
@@ -145,12 +158,39 @@ pub fn loss(config: &Config, snapshot: &Snapshot, is_alone: bool) -> String {
     loss.map(|loss| format!("\n{loss} {report}")).unwrap_or_default()
 }
 
+/// Fails if the node has `--extend`, and its directory is the unused seed of a whole cluster. Such
+/// a node would end, because only a group without keys may enter another cluster.
+pub fn check_extend(config: &Config) -> Result<(), String> {
+    let unused_seed = || {
+        let disk = Arc::new(FileDisk::new(&config.dir));
+        let (options, _) = Survey::identify(&config.dir).ok()??;
+        let log = OfflineLog::open(Arc::clone(&disk), options).ok()?;
+        // Without entries, the snapshot is the whole state. Other snapshots are not worth a read.
+        let meta = log.snapshot();
+        let has_entries = log.commit() > log.base() || log.uncertain() > 0;
+        if meta.index == 0 || has_entries {
+            return None;
+        }
+        verify(disk, meta, spill::for_streaming()).ok()
+    };
+    match config.extend.as_ref().and_then(|_| unused_seed()) {
+        Some(seed) if seed.layout.is_none() && seed.stats.keys > 0 => {
+            Err(format!("{} has a whole cluster, and {DROP_EXTEND}", config.dir.display()))
+        }
+        _ => Ok(()),
+    }
+}
+
 /// The next steps: how the new cluster starts, or the `group` if it is one of several.
 pub fn next_steps(config: &Config, founding: Founding, group: Option<GroupId>) -> String {
     let peers: Vec<String> = config.peers.iter().map(|peer| peer.address()).collect();
     let (dir, id) = (Path::display(&config.dir), config.id);
-    // The directory does not keep this flag.
-    let how = if config.extend.is_some() { "with the same --extend" } else { "as usual" };
+    let how = match (&config.extend, group) {
+        (None, _) => "as usual".into(),
+        // The directory does not keep this flag.
+        (Some(_), Some(_)) => "with the same --extend".into(),
+        (Some(_), None) => format!("without --extend, because {DROP_EXTEND}"),
+    };
     let founded = match group {
         Some(group) => format!("group {group}, with the id {founding}"),
         None => format!("cluster {founding}"),

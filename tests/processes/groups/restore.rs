@@ -106,6 +106,8 @@ fn backups_name_their_slots_and_a_restored_cluster_those_that_came_back_empty() 
         fs::remove_dir_all(&node.dir).unwrap();
         let (code, page, lines) = for_node(&["restore", &file(group)], node);
         assert!(code == Some(0) && page.contains(&format!("group {group} of 2")), "{page}{lines}");
+        // Only the first group keeps the users.
+        assert_eq!(page.contains("deleted users can log in again"), group == 1, "{page}");
     }
     let first = groups.first.addresses().remove(0);
     let start_and_assert_reported = |groups: &mut Groups| {
@@ -148,6 +150,29 @@ fn backups_name_their_slots_and_a_restored_cluster_those_that_came_back_empty() 
     assert_restores_that_end_the_report_say_so(&backup, loss);
     assert_eq!(run(&format!("slots accept --at {first}")).0, Some(0));
     eventually("all is well", SOON, || (run(&format!("status {first}")).0? == 0).then_some(()));
+}
+
+#[test]
+fn a_group_that_becomes_a_whole_cluster_is_told_to_drop_extend() {
+    let _shared = shared();
+    let mut groups = Groups::halved([1, 1], &[]);
+    groups.node(2).resp().set(&groups.key_of(2, "key"), "value");
+    let node = &mut groups.second.nodes[0];
+    assert_eq!(for_node(&["config", "check"], node).0, Some(0));
+    node.stop();
+    let (_, page, lines) = for_node(&["recover", "--yes"], node);
+    assert!(page.contains("with the same --extend"), "{page}{lines}");
+    assert_eq!(for_node(&["config", "check"], node).0, Some(0));
+
+    let advice = "remove `extend` from the settings";
+    let (_, page, lines) = for_node(&["recover", "--yes", "--alone"], node);
+    assert!(page.contains(advice) && !page.contains("the same --extend"), "{page}{lines}");
+    let (code, _, lines) = for_node(&["config", "check"], node);
+    assert!(code == Some(78) && lines.contains(advice), "{lines}");
+    node.flags.retain(|flag| !flag.starts_with("--extend"));
+    assert_eq!(for_node(&["config", "check"], node).0, Some(0));
+    node.start();
+    node.wait_until_ready();
 }
 
 #[test]
