@@ -89,18 +89,21 @@ pub fn from_cluster(shared: &Shared, written: &GivenSettings) -> Differences {
         compare("standby", "no".into(), "yes".into());
     }
     found.extend(of_encryption(shared, written).map(|text| (ENCRYPT_TO.into(), text)));
-    // If the ACL file defines `default`, the password may be meant for peers alone.
-    if shared.settings.declares_password()
-        && let Some(own) = shared.server_info.password_digest()
-        && let Some(default) = store.users().get().get(Users::DEFAULT)
-        && !default.accepts(&own, Some(&own))
-    {
+    if has_other_password(shared) {
         found.insert(
             "password".into(),
             "asks clients for another password than its requirepass".into(),
         );
     }
     found
+}
+
+/// True if the user `default` does not accept this node's `requirepass`.
+pub fn has_other_password(shared: &Shared) -> bool {
+    // If the ACL file defines `default`, the password may be meant for peers alone.
+    let own = shared.server_info.password_digest().filter(|_| shared.settings.declares_password());
+    let default = shared.store.users().get().get(Users::DEFAULT);
+    own.zip(default).is_some_and(|(own, default)| !default.accepts(&own, Some(&own)))
 }
 
 /// The difference between the cluster's public keys and those that the node is given.

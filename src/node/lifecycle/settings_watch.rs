@@ -80,6 +80,8 @@ struct SettingsWatch {
     /// The environment variable from which another Redis image would take a password.
     password_variable: Option<&'static str>,
     has_warned_of_password: bool,
+    /// True once the cluster has judged the settings with which this node has started.
+    is_start_judged: bool,
 }
 
 impl SettingsWatch {
@@ -94,6 +96,7 @@ impl SettingsWatch {
             users: None,
             password_variable: password_variable(),
             has_warned_of_password: false,
+            is_start_judged: false,
         }
     }
 
@@ -111,6 +114,7 @@ impl SettingsWatch {
             }
             differing.extend(self.users.clone().map(|text| ("users".into(), text)));
             differing.extend(differences::from_cluster(shared, &self.written));
+            self.report_unused_password(shared);
         }
         let unequal = differences::from_peers(shared, &self.uniform);
         let mut fields = Vec::new();
@@ -140,6 +144,26 @@ impl SettingsWatch {
             add("dump_written_by", if is_own_dump(&path) { "nodesync" } else { "redis" }.into());
         }
         fields
+    }
+
+    /// Warns once if the cluster has not taken the password with which this node has started.
+    ///
+    /// An edit to a password that the cluster has loaded since this node's last one looks like a
+    /// late step of that change. It must not undo later changes, so it changes nothing.
+    fn report_unused_password(&mut self, shared: &Shared) {
+        let takes_edits = shared.core.level().rules().has_declared_settings;
+        if self.is_start_judged || !takes_edits || !shared.has_declared() {
+            return;
+        }
+        self.is_start_judged = true;
+        if differences::has_other_password(shared) {
+            log::warn!(
+                target: "NodeSync",
+                "The cluster keeps its password, so clients cannot log in with this node's \
+                 requirepass. To change the password, restart with one that the cluster has never \
+                 had"
+            );
+        }
     }
 
     /// The name of an environment variable that has a password, although clients need none.

@@ -123,6 +123,24 @@ fn an_old_file_revives_no_password_at_a_restarted_or_emptied_member() {
 }
 
 #[test]
+fn an_edit_that_the_cluster_has_overtaken_changes_nothing_and_says_so() {
+    let _shared = shared();
+    let mut cluster = started(3, "first");
+    for (password, withdrawn) in [("second", "first"), ("first", "second")] {
+        edit(&mut cluster.nodes[0], password);
+        cluster.nodes.iter().for_each(|node| await_only(node, password, &[withdrawn]));
+    }
+    let advice = "restart with one that the cluster has never had";
+    assert!(!cluster.nodes[0].log().contains(advice));
+    let late = &mut cluster.nodes[1];
+    edit(late, "second");
+    eventually("the node warns", SOON, || late.log().find(advice));
+    await_only(late, "first", &["second"]);
+    edit(late, "third");
+    cluster.nodes.iter().for_each(|node| await_only(node, "third", &["first", "second"]));
+}
+
+#[test]
 fn a_restore_takes_a_newer_password_from_the_files_but_no_older_one() {
     let _shared = shared();
     let mut cluster = started(1, "oldest");
