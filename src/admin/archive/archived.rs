@@ -64,15 +64,17 @@ impl ArchivedLog {
             folders.iter().map(|(folder, _)| ArchivedLog::open(folder.clone(), &period)).collect()
         };
         let (logs, mut is_outdated) = (open()?, false);
-        for log in &logs {
-            // A cut needs each group's history until after the beginning of all others.
-            let late = logs
-                .iter()
-                .map(|it| &it.catalog)
-                .filter(|it| it.head.after > 0 && it.folder.log != log.catalog.folder.log);
-            let begun =
-                late.filter_map(|it| Some(UnixTime(it.snapshots.first()?.time.0 + FIRST_SKEW_MS)));
-            is_outdated |= log.await_report(begun.chain(reported).max().unwrap_or_default())?;
+        // A log that a restore has replaced reports no more.
+        for log in logs.iter().filter(|log| !logs.iter().any(|it| it.replaces(log))) {
+            // A cut needs each group's history until after the beginning of all others. A log that
+            // begins after `--at` has no part in it.
+            let others = logs.iter().filter(|it| it.group() != log.group());
+            let begun = others.filter_map(ArchivedLog::late_beginning);
+            let begun = begun.filter(|time| query.at.is_none_or(|at| *time <= at));
+            // With `--at`, `reported` decides between this cluster and a later one.
+            let is_choosing = query.at.is_some() && reported.is_some();
+            let time = begun.chain(reported).max().unwrap_or_default();
+            is_outdated |= log.await_report(time, is_choosing)?;
             // A write just before `--at` may be on its way. A lost group would never report.
             if let Some(at) = query.at.filter(|at| log.may_report(*at)) {
                 log.await_head(at, UnixTime(at.0 + UPLOAD_MS_MAX))?;
@@ -80,6 +82,22 @@ impl ArchivedLog {
             }
         }
         if is_outdated { open() } else { Ok(logs) }
+    }
+
+    fn group(&self) -> GroupId {
+        self.outline.identity.group
+    }
+
+    /// True if this log is a later one of the same group.
+    fn replaces(&self, other: &ArchivedLog) -> bool {
+        let founded_ms = |log: &ArchivedLog| log.outline.identity.founding.at_ms;
+        self.group() == other.group() && founded_ms(self) > founded_ms(other)
+    }
+
+    /// The earliest time of a cut through this log, unless its history begins with entry 1.
+    fn late_beginning(&self) -> Option<UnixTime> {
+        let first = self.catalog.snapshots.first().filter(|_| self.catalog.head.after > 0)?;
+        Some(UnixTime(first.time.0 + FIRST_SKEW_MS))
     }
 
     /// True if the group is idle, and a head that passes this past `time` may still come.
@@ -90,14 +108,24 @@ impl ArchivedLog {
     }
 
     /// Waits until an idle group's head has this past `time`. False if there is no reason to wait.
-    fn await_report(&self, time: UnixTime) -> io::Result<bool> {
+    fn await_report(&self, time: UnixTime, is_choosing: bool) -> io::Result<bool> {
         if !self.may_report(time) {
             return Ok(false);
         }
         Progress::erase();
-        let (group, deadline) = (self.outline.identity.group, self.outline.idle_until());
+        let LogIdentity { cluster, group, .. } = self.outline.identity;
+        let deadline = self.outline.idle_until();
         let seconds = deadline.0.saturating_sub(now().0).div_ceil(1000);
-        eprintln!("Group {group} is idle: waiting up to {seconds} s for its next report.");
+        eprintln!(
+            "Group {group} of cluster {cluster:016x} was idle at its last report: waiting up to \
+             {seconds} s for the next one, in case it still runs."
+        );
+        if is_choosing {
+            eprintln!(
+                "A later cluster had begun by that time. To choose without waiting, add \
+                 --from-cluster with an id from `nodesync archive log`."
+            );
+        }
         self.await_head(time, deadline).map(|()| true)
     }
 

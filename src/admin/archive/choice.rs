@@ -3,6 +3,7 @@
 use std::io::{self, Cursor, Read, Seek, Write};
 
 use nodesync_base::clock::wall_micros;
+use nodesync_base::types::groups::Layout;
 use nodesync_base::types::{Entry, Index, Record, UnixTime, counted_keys};
 use nodesync_persistence::archive::history::{
     CLOCK_SKEW_MS, Cut, FIRST_SKEW_MS, History, Limit, RestorePoint, flushes_in, missing_group,
@@ -202,9 +203,23 @@ fn find_flush(log: &mut dyn History, mut next: Index, at: UnixTime) -> io::Resul
     Ok(None)
 }
 
+/// A sentence if `restore --groups` has founded this group, and it has not met all others since.
+pub fn unfinished_restore(layout: &Layout) -> Option<String> {
+    // Such a group knows only the numbers of the others, and not the ids of their logs.
+    let (unmet, _) = layout.groups.iter().find(|(_, group)| group.founding.id == 0)?;
+    Some(format!(
+        "group {} of cluster {:016x} has never served: it has not met group {unmet} since its \
+         restore",
+        layout.own, layout.cluster
+    ))
+}
+
 /// Fails if the only group with a history needs another one.
 fn check_is_whole(snapshot: &Snapshot) -> io::Result<()> {
     let Some(layout) = snapshot.layout() else { return Ok(()) };
+    if let Some(text) = unfinished_restore(layout) {
+        return Err(io::Error::new(io::ErrorKind::InvalidInput, text));
+    }
     let owners = layout.owners.runs().map(|(_, owner)| owner.group);
     let deciders = snapshot.open_transactions().into_iter().map(|open| open.decider.group);
     let mut needed = owners.chain(deciders.filter(|group| !layout.is_removed(*group)));

@@ -14,6 +14,7 @@ use nodesync_persistence::archive::entry_time;
 use nodesync_persistence::archive::history::{History, Limit, Outline, Replay, missing_group};
 
 use super::archived::is_outage;
+use super::choice::unfinished_restore;
 use super::events::{Finder, KeyHistory, Line, LogPoint, MassDeletions};
 use super::query::Query;
 use super::source::Source;
@@ -180,9 +181,13 @@ impl Listing {
             }
         };
         if let Some((groups, layout)) = archived_groups.zip(replay.writer.store().layout()) {
-            let lost =
-                layout.owners.runs().map(|(_, owner)| owner.group).find(|it| !groups.contains(it));
-            self.faults.extend(lost.map(|group| missing_group(&layout, group).to_string()));
+            let mut owners = layout.owners.runs().map(|(_, owner)| owner.group);
+            if let Some(text) = unfinished_restore(&layout) {
+                Progress::erase();
+                eprintln!("warning: {text}");
+            } else if let Some(lost) = owners.find(|it| !groups.contains(it)) {
+                self.faults.push(missing_group(&layout, lost).to_string());
+            }
         }
         finder.finish(lines);
         lines.retain(|line| line.at.time >= self.since);

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use nodesync_base::types::{GroupId, Index, Spill, UnixTime};
 use nodesync_persistence::archive::history::{
-    EntryBatch, History, IDLE_MS_MAX, ObjectForm, Outline, RestorePoint,
+    EntryBatch, History, ObjectForm, Outline, RestorePoint,
 };
 use nodesync_persistence::archive::{Head, LogFolder, LogIdentity, Note, entry_time, objects};
 use nodesync_raft::wal::DataDir;
@@ -39,6 +39,19 @@ pub struct Source {
 fn chosen_cluster(query: &Query, mut logs: impl Iterator<Item = LogIdentity>) -> Option<u64> {
     let id = query.cluster?;
     Some(logs.find(|log| log.founding.id == id).map_or(id, |log| log.cluster))
+}
+
+/// True if the heads of `cluster` end before `at`, and another cluster was founded in between. That
+/// one is a successor or a rehearsal, and only the next head of `cluster` tells which.
+fn may_be_replaced(cluster: &[(LogFolder, Head)], all: &[(LogFolder, Head)], at: UnixTime) -> bool {
+    let Some(last) = cluster.iter().map(|(_, head)| head).max_by_key(|head| head.time) else {
+        return false;
+    };
+    let is_later = |(_, other): &(LogFolder, Head)| {
+        other.identity.cluster != last.identity.cluster
+            && (last.time.0..=at.0).contains(&other.identity.founding.at_ms)
+    };
+    last.time < at && all.iter().any(is_later)
 }
 
 impl Source {
@@ -86,15 +99,9 @@ impl Source {
         found.retain(|(_, head)| cluster.is_none_or(|id| id == head.identity.cluster));
         found.sort_by_key(|(_, head)| head.identity.cluster);
         let clusters = found.chunk_by(|(_, a), (_, b)| a.identity.cluster == b.identity.cluster);
-        // Only their next heads tell which of several idle clusters still ran at that time.
-        let is_ambiguous = |at: &UnixTime| {
-            let may_fit = |(_, head): &(_, Head)| {
-                (head.identity.founding.at_ms..=head.time.0 + IDLE_MS_MAX).contains(&at.0)
-            };
-            clusters.clone().filter(|logs| logs.iter().any(may_fit)).count() > 1
-        };
-        let reported = query.reported_until.or(query.at.filter(is_ambiguous));
         for cluster in clusters {
+            let doubted = query.at.filter(|at| may_be_replaced(cluster, &found, *at));
+            let reported = query.reported_until.or(doubted);
             for log in ArchivedLog::open_all(cluster, query, reported).map_err(Failure::history)? {
                 if query.lists_all {
                     self.warnings.extend(log.stranded_entries());

@@ -4,6 +4,7 @@
 //! the cluster has recorded at its checkpoints. A fault ends only the stretch up to that snapshot.
 //! No object may be plain text if the cluster encrypted at its time.
 
+use std::collections::BTreeSet;
 use std::io;
 use std::path::{Path, PathBuf};
 
@@ -15,6 +16,7 @@ use nodesync_persistence::archive::history::{
 };
 
 use super::archived::is_outage;
+use super::choice::unfinished_restore;
 use super::plain_text::{KeyHistory, PlainText};
 use super::query::Query;
 use super::source::Source;
@@ -55,6 +57,8 @@ struct Findings {
     /// Each with the index of the origin from which its replay began.
     faults: Vec<(Index, io::Error)>,
     keys: KeyHistory,
+    /// The reason why the group has never served, as of the end of its log.
+    unfinished: Option<String>,
 }
 
 /// Runs the command.
@@ -66,6 +70,7 @@ pub fn run(args: &VerifyArgs) -> Result<(), Failure> {
     };
     let open = || Source::open(&args.archive, &query);
     let (mut faults, mut plain) = (Vec::new(), Vec::new());
+    let (mut served, mut unfinished) = (BTreeSet::new(), BTreeSet::new());
     for mut log in open()?.logs {
         let mut findings = verify_log(&mut *log, since)?;
         plain.extend(findings.keys.judge(&log.object_forms(findings.first)?));
@@ -87,14 +92,38 @@ pub fn run(args: &VerifyArgs) -> Result<(), Failure> {
             counted(findings.equal_digests, "equal digest", "equal digests"),
         );
         faults.extend(findings.faults.into_iter().map(|(_, fault)| fault.to_string()));
+        if let Some(text) = findings.unfinished {
+            eprintln!("warning: {text}. If that restore is abandoned, delete {location}");
+            unfinished.insert(identity.cluster);
+        } else {
+            served.insert(identity.cluster);
+        }
     }
+    // A cluster that has never served has no state to lose. But an archive needs one that has.
+    unfinished.retain(|cluster| !served.is_empty() && !served.contains(cluster));
     // Hours may have passed, so the first listing is outdated.
     let mut source = open()?;
     for warning in &source.warnings {
         eprintln!("warning: {warning}");
     }
+    let end = rehearse(&mut source, &unfinished, &mut faults)?;
+    // A data directory does not know for how long its node was idle.
+    if faults.is_empty() && end < since && source.has_all_groups {
+        let archive = args.archive.display();
+        return Err(Failure::refused(format!("{archive}: its history ends before --since")));
+    }
+    conclude(&args.archive, faults, &plain)
+}
+
+/// Restores the latest state of each cluster that is not `skipped`. Returns the latest time that a
+/// history reaches.
+fn rehearse(
+    source: &mut Source,
+    skipped: &BTreeSet<u64>,
+    faults: &mut Vec<String>,
+) -> io::Result<UnixTime> {
     let mut end = UnixTime(0);
-    for cluster in source.clusters() {
+    for cluster in source.clusters().into_iter().filter(|it| !skipped.contains(it)) {
         let choice = source.take(cluster, RestorePoint::Latest);
         faults.extend(choice.fork());
         match choice.write(&mut io::sink()) {
@@ -107,16 +136,11 @@ pub fn run(args: &VerifyArgs) -> Result<(), Failure> {
                     eprintln!("warning: a wrong clock has dated the end of that history");
                 }
             }
-            Err(error) if is_outage(&error) => return Err(error.into()),
+            Err(error) if is_outage(&error) => return Err(error),
             Err(error) => faults.push(error.to_string()),
         }
     }
-    // A data directory does not know for how long its node was idle.
-    if faults.is_empty() && end < since && source.has_all_groups {
-        let archive = args.archive.display();
-        return Err(Failure::refused(format!("{archive}: its history ends before --since")));
-    }
-    conclude(&args.archive, faults, &plain)
+    Ok(end)
 }
 
 /// Prints the result for a sound archive, and otherwise returns all that is wrong with it.
@@ -192,6 +216,7 @@ impl Findings {
         let result = self.advance(&mut replay, Limit::Index(end));
         self.entries += replay.index() - origin;
         self.equal_digests += replay.equal_digests;
+        self.unfinished = replay.writer.store().layout().and_then(|it| unfinished_restore(&it));
         result.map(|()| replay.writer.digest())
     }
 

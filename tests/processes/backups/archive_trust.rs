@@ -4,10 +4,11 @@ use std::fs;
 use std::path::Path;
 use std::process::Command;
 
-use nodesync::archive::history::IDLE_MS_MAX;
-use nodesync::archive::{Catalog, Note, StoredHead};
+use nodesync::archive::history::{FIRST_SKEW_MS, IDLE_MS_MAX};
+use nodesync::archive::{Catalog, LogFolder, Note, StoredHead, objects};
 use nodesync::types::UnixTime;
 
+use crate::backups::backup::for_node;
 use crate::backups::undo::{
     assert_fails, catalogs, exported, now_ms, rfc_3339, wait_until_archived,
 };
@@ -213,4 +214,58 @@ fn a_time_just_before_several_idle_groups_were_lost_has_their_last_states() {
     let restore = format!("restore 1 {at} --dir {}", new.path().display());
     assert_presumes(&format!("{restore}/all --groups 1"), 2);
     assert_presumes(&format!("{restore}/one --single-group 2"), 1);
+}
+
+#[test]
+fn no_command_waits_for_the_report_of_a_replaced_log() {
+    let (_shared, scratch) = (shared(), tempfile::tempdir().unwrap());
+    let location = scratch.path().display();
+    let archive = format!("--archive={location}");
+    let mut groups = Groups::halved([1, 1], &[&archive]);
+    let key = groups.key_of(2, "key");
+    groups.node(2).resp().set(&key, "wanted");
+    groups.nodes().for_each(wait_until_archived);
+    let before = time_after_idle_heads(scratch.path());
+    let node = &mut groups.second.nodes[0];
+    node.kill();
+    assert_eq!(for_node(&["recover", "--yes"], node).0, Some(0));
+    node.start();
+    groups.wait_until_ready();
+    wait_until_archived(groups.node(2));
+    eventually("a cut can pass the snapshot of the new log", SOON, || {
+        let late = catalogs(scratch.path()).into_iter().find(|it| it.head.after > 0)?;
+        (late.snapshots.first()?.time.0 + FIRST_SKEW_MS < now_ms()).then_some(())
+    });
+    groups.nodes().for_each(wait_until_archived);
+    for point in [format!("--at {}", rfc_3339(before)), String::new()] {
+        let (code, lines, errors) = run(&format!("export {archive} {point} -"));
+        assert!(code == Some(0) && lines.contains("wanted"), "{point}: {errors}");
+        assert!(!errors.contains("waiting"), "{point}: {errors}");
+    }
+}
+
+#[test]
+fn an_abandoned_restore_is_no_fault_of_the_archive() {
+    let (_shared, scratch) = (shared(), tempfile::tempdir().unwrap());
+    let archive = scratch.path().to_str().unwrap();
+    let live = Cluster::start(1, &["--archive", archive]);
+    wait_until_archived(&live.nodes[0]);
+    let mut attempt = Cluster::new(1, &["--archive", archive]);
+    let (code, _, errors) = for_node(&["restore", "--groups=2", "--group=1"], &attempt.nodes[0]);
+    assert_eq!(code, Some(0), "{errors}");
+    attempt.nodes[0].start();
+    let abandoned = eventually("the group is in the archive", SOON, || {
+        let folders = LogFolder::all(&objects::open(scratch.path(), None).unwrap()).unwrap();
+        let mut all = folders.into_iter().filter_map(|folder| Catalog::read(folder).ok());
+        all.find(|it| it.head.after > 0 && !it.snapshots.is_empty())
+    });
+    attempt.nodes[0].stop();
+    let reason = "has never served: it has not met group 2";
+    for action in ["verify", "log"] {
+        let (code, _, errors) = run(&format!("archive {action} {archive}"));
+        assert!(code == Some(0) && errors.contains(reason), "{action}: {errors}");
+    }
+    let only = format!("{archive} --from-cluster {:016x}", abandoned.folder.log);
+    assert_fails(&format!("archive verify {only}"), 65, reason);
+    assert_fails(&format!("export --archive {only} -"), 1, reason);
 }
