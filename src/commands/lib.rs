@@ -79,7 +79,7 @@ families! {
         BitFieldRo<'a> };
     bloom { BfReserve<'a>, BfAdd<'a>, BfExists<'a>, BfInfo<'a>, BfScanDump<'a>, BfLoadChunk<'a>,
         BfDebug<'a> };
-    collections { EditCollection<'a>, QueryCollection<'a> }
+    collections { EditCollection<'a>, QueryCollection<'a>, PutBack<'a> }
         edits { Remove<'a> }
         queries { Len, Range, Random, ScanElements<'a>, Lookup<'a>, LookupEach<'a>, Contains<'a>,
             ContainsEach<'a> };

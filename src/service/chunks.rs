@@ -112,10 +112,10 @@ impl StampChunks {
 
 #[cfg(test)]
 mod tests {
-    use nodesync_base::types::{MemoryLimit, Version};
+    use nodesync_base::types::Version;
     use nodesync_commands::{Command, Merge};
     use nodesync_store::Writer;
-    use nodesync_store::testing::requests::apply;
+    use nodesync_store::testing::requests::entry_at;
 
     use super::*;
 
@@ -125,7 +125,8 @@ mod tests {
             Write::new(Version::default(), key.as_bytes(), has_value.then_some(b"v"))
         };
         let merge = |writer: &mut Writer, write: &Write| {
-            apply(writer, Command::Merge(Merge { write: write.clone() }).to_vec(), MemoryLimit::NONE);
+            let merge = Command::Merge(Merge { write: write.clone() });
+            writer.apply(&entry_at(writer, merge.to_vec(), 0), false).unwrap();
         };
         let writes =
             [("old", false), ("new", false), ("new", true), ("new", false), ("old", false)];

@@ -184,8 +184,8 @@ use std::sync::{Arc, Weak};
 use nodesync_base::types::groups::Layout;
 use nodesync_base::types::libraries::Libraries;
 use nodesync_base::types::{
-    EvictionPolicy, Index, Record, SharedPolicies, SharedQuotas, SharedUsers, UnixTime, Version,
-    WorkingMemory,
+    EvictionPolicy, Index, Level, Record, SharedPolicies, SharedQuotas, SharedUsers, UnixTime,
+    Version, WorkingMemory,
 };
 use nodesync_search::Catalog;
 
@@ -509,6 +509,11 @@ impl Store {
     #[inline]
     pub fn quotas(&self) -> &SharedQuotas {
         &self.metadata.quotas
+    }
+
+    /// The feature level after the last applied entry.
+    pub fn level(&self) -> Level {
+        self.published.level()
     }
 
     /// True if a database has a quota, and the feature level lets the log enforce it.

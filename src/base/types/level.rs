@@ -51,6 +51,8 @@
 //! | | followers report the index that they have applied; empty polls stay out of the log |
 //! | | the work of XREADGROUP CLAIM counts only the pending entries that it meets |
 //! | | a forwarded script returns the states of its keys, for NOLOOP |
+//! | | a forwarded script returns the undeclared keys that it has read |
+//! | | popped elements go back into a full database |
 //!
 //! **Levels up to [`Level::RELEASED`] are frozen:** their bytes and the results of their entries
 //! never change. All work for the coming release shares the next level. Each addition gets a few
@@ -206,6 +208,9 @@ impl Level {
 
     /// A database may have a memory quota.
     pub const QUOTAS: Level = Level(11);
+
+    /// Popped elements go back although their database or their node is full.
+    pub const PUT_BACK: Level = Level(11);
 
     /// The newest level of the last release.
     pub const RELEASED: Level = Level(10);
@@ -477,7 +482,8 @@ rules! {
     /// The memory limit counts a long member of a set or a sorted set near its size.
     discounts_long_members: Level(11),
 
-    /// A forwarded script returns the states of its keys, if its client has asked for NOLOOP.
+    /// A forwarded script returns the undeclared keys that it has read, and for NOLOOP the states
+    /// of its keys.
     returns_key_states: Level::KEY_STATES,
 
     /// The tombstones of a swap in place must fit into each process with their tables.

@@ -8,6 +8,7 @@
 //! |---|---|
 //! | `edit`, `query` | the two traits, and their operations |
 //! | `cold` | the pages that an edit needs of a partly cold collection |
+//! | `put_back` | the return of elements whose blocked client has left |
 //! | `elements` | the ends, ranges and replies of collections |
 //! | `lookup`, `random`, `scan`, `remove` | the edits and queries that several types use |
 
@@ -16,6 +17,7 @@ mod edit;
 mod elements;
 mod lookup;
 mod partial_sort;
+mod put_back;
 mod query;
 mod random;
 mod remove;
@@ -25,6 +27,7 @@ pub use edit::*;
 pub use elements::*;
 pub use lookup::*;
 pub use partial_sort::positions_of_ranks;
+pub use put_back::PutBack;
 pub use query::*;
 pub use random::*;
 pub use remove::*;

@@ -166,7 +166,8 @@ impl<P: Copy + Ord> WaitQueues<P> {
             if supply.count == 0 {
                 has_yielded |= supply.has_rivals;
                 match awaited {
-                    Awaited::Elements(_) => break,
+                    // A consumer further back must learn that its stream is gone.
+                    Awaited::Elements(_) if !self.consumers.contains_key(key) => break,
                     // The readers of a stream do not compete: each has its own id or group.
                     _ => continue,
                 }
@@ -258,5 +259,28 @@ impl Supply {
         let set_aside = self.rivals_ahead.next().unwrap_or(0).min(left);
         self.count = left - set_aside;
         self.has_rivals |= set_aside > 0;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use nodesync_base::values::Kind;
+
+    use super::*;
+
+    #[test]
+    fn a_client_that_waits_for_a_list_hides_no_consumer_of_a_deleted_stream() {
+        let (mut queues, key) = (WaitQueues::<u64>::default(), Key::from(&b"k"[..]));
+        queues.add(&key, 1, &Awaited::Elements(Kind::List));
+        queues.add(&key, 2, &Awaited::Undelivered("group".into()));
+        // A missing group counts as one element, so that its consumers get their error.
+        let count = |it: &Awaited| Some(Availability::Elements(it.group().is_some().into()));
+        let mut served = Vec::new();
+        let offer = |position, _: &Awaited| {
+            served.push(position);
+            OfferResponse::Take(1)
+        };
+        queues.hand_out(&key, Now(0), count, |_| Vec::new(), offer);
+        assert_eq!(served, [2]);
     }
 }

@@ -127,7 +127,13 @@ impl Published {
 
     /// The rules by which the next entry counts the data.
     pub fn rules(&self) -> Rules {
-        Level(self.level.load(Relaxed)).rules()
+        self.level().rules()
+    }
+
+    /// The feature level after the latest entry.
+    #[inline]
+    pub fn level(&self) -> Level {
+        Level(self.level.load(Relaxed))
     }
 
     /// The sum of the discounts of all records.
@@ -199,7 +205,7 @@ impl Published {
 
     /// Publishes the size of each database.
     pub(crate) fn set_sizes(&self, accounting: &Accounting) {
-        let level = Level(self.level.load(Relaxed));
+        let level = self.level();
         for database in accounting.databases() {
             let sizes = accounting.sizes_of(database);
             self.database(database).stats.store(sizes.stats);

@@ -25,6 +25,7 @@ use nodesync_store::slot::slot_number;
 use nodesync_store::{ReaderJob, Store};
 
 use super::cold_counts::ColdCount;
+use super::returns::for_level;
 use super::{
     BATCH, BlockedClient, BlockedId, FIRST_POP_AFTER, PendingRequest, PopState, PopWork,
     WaitingPops, Wants, cold_counts,
@@ -178,7 +179,9 @@ impl<L> WaitingPops<L> {
 
     /// Proposes or forwards the commands that put elements back.
     fn propose_returns(&mut self, context: PopContext<'_>, work: &mut PopWork) {
-        self.propose_all(context, |pops| pops.returns.pop_front(), PendingRequest::Returns, work);
+        let level = context.store.level();
+        let next = |pops: &mut Self| pops.returns.pop_front().map(|it| for_level(it, level));
+        self.propose_all(context, next, PendingRequest::Returns, work);
     }
 
     /// Proposes or forwards the commands that note the empty polls of consumers.

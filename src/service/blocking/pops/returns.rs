@@ -2,9 +2,9 @@
 //! lost, so the node pushes them back with a command that this file builds.
 
 use bytes::Bytes;
-use nodesync_base::types::{Database, Outcome};
+use nodesync_base::types::{Database, Level, Outcome};
 use nodesync_base::values::{Entry, Kind, Score, cold};
-use nodesync_commands::{Command, Edit, EditCollection, PopFirst, Push, ScoredWhen, ZAdd};
+use nodesync_commands::{Command, Edit, PopFirst, Push, PutBack, ScoredWhen, ZAdd};
 use nodesync_protocol::BlockingPop;
 
 /// The command that puts the elements of an outcome back where they came from. `None` if the pop
@@ -34,7 +34,15 @@ pub(super) fn put_back(pop: &BlockingPop, outcome: &Outcome) -> Option<Bytes> {
     };
     // The outcome names the key without its database. All keys of a pop are in the same one.
     let key = &Database::of(pop.keys.first()?).qualify(key);
-    let mut command = Vec::new();
-    Command::EditCollection(EditCollection { key, edit }).encode(&mut command);
-    Some(command.into())
+    Some(Command::from(PutBack { key, edit }).to_vec().into())
+}
+
+/// The form of such a command that a log at this feature level may hold.
+pub(super) fn for_level(encoded: Bytes, level: Level) -> Bytes {
+    if level >= Level::PUT_BACK {
+        return encoded;
+    }
+    let mut command = Command::decode_all(&encoded).flatten().next().expect("this node encoded it");
+    command.downgrade(level);
+    command.to_vec().into()
 }

@@ -3,14 +3,15 @@
 use std::task::Waker;
 
 use nodesync_base::types::{
-    Entry as LogEntry, Payload, Proposal, Rejected, ReplyFormat, RequestId, Stamp, UnixTime,
-    Unknown, Version,
+    Entry as LogEntry, Level, MemoryLimit, Payload, Proposal, Rejected, ReplyFormat, RequestId,
+    Stamp, UnixTime, Unknown, Version,
 };
 use nodesync_base::values::{Entry, Kind, Score};
 use nodesync_commands::{
     Command, Edit, EditCollection, End, FlushAll, LMove, PopFirst, Push, Query, QueryCollection,
     Range, ScoredWhen, ZAdd,
 };
+use nodesync_store::testing::requests::{apply, raise_level};
 use nodesync_store::{Applied, Writer};
 
 use super::*;
@@ -257,6 +258,28 @@ fn elements_of_clients_that_have_left_go_back_where_they_were() {
     assert!(node.pops.answered(node.now, BATCH, Answer::Outcomes(outcomes, 1)).woken.is_empty());
     assert_eq!((node.serve(), node.list("a")), (String::new(), "1 2 3 4 5 6".into()));
     assert!(node.pops.is_empty());
+}
+
+#[test]
+fn an_element_goes_back_into_a_full_database_unless_a_member_is_too_old() {
+    for (level, left) in [(Level::PUT_BACK, "1 2"), (Level::RELEASED, "2")] {
+        let mut node = Node::default();
+        raise_level(&mut node.writer, level);
+        node.wait("c1", "a");
+        node.push("a", "1 2");
+        node.push("filler", &"x".repeat(100_000));
+        let request = node.request().expect("it can be served");
+        node.leave("c1");
+        let outcomes = node.apply(request);
+        assert!(
+            node.pops.answered(node.now, BATCH, Answer::Outcomes(outcomes, 1)).woken.is_empty()
+        );
+
+        let back = node.request().expect("the element goes back");
+        assert!(Command::decode_all(&back).flatten().all(|command| command.level() <= level));
+        apply(&mut node.writer, back.into(), MemoryLimit::new(100_000, 400_000));
+        assert_eq!(node.list("a"), left);
+    }
 }
 
 #[test]
