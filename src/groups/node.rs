@@ -21,8 +21,8 @@ use nodesync_protocol::{EventClasses, Job, ServerInfo};
 use nodesync_raft::replica::Replica;
 use nodesync_script_runs::speculation::Speculation;
 use nodesync_service::{
-    Answer, ElementCounts, Feed, Request, RequestHandle, SIBLINGS_MIN, SearchJob, SubscribersQuery,
-    Ticket,
+    Answer, ElementCounts, Feed, InvalidatedKeys, Request, RequestHandle, SIBLINGS_MIN, SearchJob,
+    SubscribersQuery, Ticket,
 };
 use nodesync_store::{ReaderJob, Resolution, Snapshot, Store};
 
@@ -315,6 +315,12 @@ pub trait GroupNode {
 
     /// Gives another group's keyspace notification to this node's clients.
     fn notify(&mut self, publication: &Publication);
+
+    /// True while a client of this node tracks prefixes (`CLIENT TRACKING ON BCAST`).
+    fn tracks_prefixes(&self) -> bool;
+
+    /// Gives another group's changes to the clients that track prefixes.
+    fn invalidate_prefixes(&mut self, stale: InvalidatedKeys);
 
     /// Starts reporting the changes of each entry, as inputs, for as long as
     /// [`Groups::wants_changes`](crate::Groups::wants_changes) holds. The feed gets the changes

@@ -20,6 +20,7 @@ pub(super) use logged::declared_keys;
 pub(super) use speculation::SpeculativeRun;
 
 use std::cell::RefCell;
+use std::collections::BTreeSet;
 use std::ops::Range;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -306,7 +307,9 @@ impl Round {
         }
         engine.set_memory_limit(self.with(|it| it.memory_limit));
         let end = match self.run_steps(engine, job, at) {
-            Ok(end) if job.is_forwarded() => Ok(self.forwarded_result(job, self.forwarded(end))),
+            Ok(end) if job.is_forwarded() => {
+                Ok(self.forwarded_result(job, self.forwarded(job, end)))
+            }
             end => end,
         };
         let (savepoint, has_written) = self.with(|workspace| {
@@ -349,9 +352,16 @@ impl Round {
     }
 
     /// Converts the result of a forwarded job for the trip back.
-    fn forwarded(&self, end: JobEnd) -> ForwardedEnd {
-        let JobEnd::Done { replies, .. } = end else { return ForwardedEnd::Discarded };
+    fn forwarded(&self, job: &Job, end: JobEnd) -> ForwardedEnd {
+        let JobEnd::Done { replies, read, .. } = end else { return ForwardedEnd::Discarded };
         let messages = self.with(|it| it.messages.take_returned());
+        if !read.is_empty() {
+            let mut undeclared: BTreeSet<Key> = read.into_iter().map(|(key, _)| key).collect();
+            job.for_each_forwarded_key(|key| _ = undeclared.remove(key));
+            if !undeclared.is_empty() {
+                return ForwardedEnd::WithReads(replies, messages, Vec::from_iter(undeclared));
+            }
+        }
         if messages.is_empty() {
             return ForwardedEnd::Done(replies);
         }

@@ -335,6 +335,26 @@ impl<L: Clone> TrackedKeys<L> {
         }
     }
 
+    /// Reports changes in another Raft group. They concern only the clients in broadcast mode: the
+    /// others have got their invalidations with their replies.
+    pub fn changed_elsewhere(
+        &mut self,
+        stale: InvalidatedKeys,
+        mut tell: impl FnMut(InvalidatedKeys, Vec<L>),
+    ) {
+        if let Some(keys) = stale {
+            let keys: Vec<Key> = keys.into_iter().map(Database::client_key).collect();
+            return self.broadcast(&keys, ChangeSource::Other, tell);
+        }
+        let mut receivers = Vec::new();
+        for client in self.clients.values() {
+            client.add_receivers(&mut receivers, &|tracking| tracking.prefixes.is_some());
+        }
+        if !receivers.is_empty() {
+            tell(None, receivers);
+        }
+    }
+
     /// Tells the clients that may cache a key to drop it, and removes the key. `change` is `None`
     /// if the key is only evicted from the full table.
     fn forget(

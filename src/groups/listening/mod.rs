@@ -7,9 +7,11 @@
 //! |---|---|
 //! | `changes` | `CHANGES … CLUSTER` |
 //! | `notifications` | keyspace notifications |
+//! | `invalidations` | `CLIENT TRACKING ON BCAST` |
 //! | `subscribers` | PUBSUB |
 
 mod changes;
+mod invalidations;
 mod notifications;
 pub(crate) mod relay;
 pub(crate) mod source;

@@ -14,6 +14,7 @@ use nodesync_base::types::{GroupId, Index};
 use nodesync_protocol::{EventClasses, Reply};
 use nodesync_service::{Answer, Answers, ReplyTo};
 
+use super::invalidations;
 use crate::calls::{CallResult, Context, ListenPurpose, Purpose};
 use crate::wire::listen_calls::{ListenCall, ListenReply};
 use crate::wire::message::{Addressed, Body, Call};
@@ -54,6 +55,12 @@ struct EventSubscription {
     renew_at: Now,
 }
 
+impl EventSubscription {
+    fn has_invalidations(&self) -> bool {
+        self.classes & invalidations::CLASS != 0
+    }
+}
+
 impl Notifications {
     /// Holds a reply back until this node hears all groups.
     pub fn hold(&mut self, cx: &Context<'_>, reply: Reply, reply_to: ReplyTo) {
@@ -62,14 +69,23 @@ impl Notifications {
 
     /// Asks the groups whose turn it is, and releases replies.
     pub fn tick(&mut self, cx: &mut Context<'_>) {
-        let wanted = cx.node.wanted_events().bits();
+        let mut wanted = cx.node.wanted_events().bits();
+        if cx.node.tracks_prefixes() {
+            wanted |= invalidations::CLASS;
+        }
         let Some(layout) = cx.hints.layout().filter(|_| wanted != 0).cloned() else {
             self.streams.clear();
             return self.release_all(cx.answers);
         };
         self.streams.retain(|group, stream| {
             // A restored group counts its indexes anew.
-            layout.groups.contains_key(group) && cx.hints.log_of(*group) == Some(stream.log)
+            let continues =
+                layout.groups.contains_key(group) && cx.hints.log_of(*group) == Some(stream.log);
+            // The last changes of that log will never come.
+            if !continues && stream.has_invalidations() {
+                cx.node.invalidate_prefixes(None);
+            }
+            continues
         });
         let mut hears_all = true;
         for group in layout.groups.keys().copied().filter(|group| *group != layout.own) {
@@ -116,7 +132,9 @@ impl Notifications {
             if is_older && millis == 0 && EventClasses::from_bits(wanted).needs_newer_level() {
                 cx.node.log(format!("Group {group} needs an upgrade for the event classes ocSTIV"));
             }
-            let call = if EventClasses::from_bits(classes).has_subkeys() {
+            let needs_upper_bits =
+                EventClasses::from_bits(classes).has_subkeys() || stream.has_invalidations();
+            let call = if needs_upper_bits {
                 ListenCall::SubkeyEvents { since, classes, millis }
             } else {
                 ListenCall::Events { since, classes: classes as u16, millis }
@@ -131,12 +149,19 @@ impl Notifications {
         let Some(stream) = self.streams.get_mut(&group) else { return };
         // Ignore a replaced call: the later call brings the same events.
         let Some((_, classes)) = stream.call.take_if(|(call, _)| *call == number) else { return };
-        let Ok(Body::Listened(ListenReply::Events { next, publications, has_gap })) = ended else {
+        let Ok(Body::Listened(ListenReply::Events { next, mut publications, has_gap })) = ended
+        else {
             return stream.call_at = cx.node.now() + PAUSE;
         };
+        // Clients may have cached keys before the subscription has had their class.
+        let has_missed_keys = has_gap || !stream.has_invalidations();
         stream.since = Some(next);
         stream.classes = classes;
-        if has_gap {
+        let stale = invalidations::take(&mut publications).filter(|_| !has_missed_keys);
+        if stream.has_invalidations() && stale.as_ref().is_none_or(|keys| !keys.is_empty()) {
+            cx.node.invalidate_prefixes(stale);
+        }
+        if has_gap && classes != invalidations::CLASS {
             cx.node.log(format!("Keyspace notifications of group {group} may have been lost"));
         }
         publications.iter().for_each(|publication| cx.node.notify(publication));

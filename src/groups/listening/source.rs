@@ -15,6 +15,7 @@ use nodesync_protocol::{EventClasses, FeedPosition};
 use nodesync_service::{ChangesCursor, ChangesQuery, Compacted, Feed, FeedPage, notify};
 use nodesync_store::Change;
 
+use super::invalidations;
 use crate::calls::Context;
 use crate::node::Origin;
 use crate::wire::listen_calls::{GroupPage, ListenCall, ListenReply};
@@ -176,17 +177,16 @@ fn notifications(
         let page = events.page(Some(*next), EVENTS_COUNT).ok()?;
         *next = page.next;
         for entry in page.changes.chunk_by(|one, other| one.index == other.index) {
+            let mut add = |message: &Publication| {
+                bytes += message.channel.len() + message.message.len();
+                publications.push(message.clone());
+            };
             for change in entry {
                 let subkeys = change.edits.as_deref().unwrap_or_default();
-                notify(
-                    EventClasses::from_bits(classes),
-                    change,
-                    subkeys,
-                    |message: &Publication| {
-                        bytes += message.channel.len() + message.message.len();
-                        publications.push(message.clone());
-                    },
-                );
+                notify(EventClasses::from_bits(classes), change, subkeys, &mut add);
+            }
+            if classes & invalidations::CLASS != 0 {
+                invalidations::events_of(entry).iter().for_each(add);
             }
             // One change of a hash may have a message for each of its fields.
             if bytes >= PAGE_BYTES {

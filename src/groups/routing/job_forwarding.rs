@@ -15,7 +15,7 @@
 
 use nodesync_base::clock::Now;
 use nodesync_base::types::groups::{GossipReport, GroupStep, MESSAGES_SLOT, METADATA_SLOT};
-use nodesync_base::types::{Failure, GroupId, Rejected, Unknown};
+use nodesync_base::types::{Failure, GroupId, Publication, Rejected, Unknown};
 use nodesync_commands::GroupStepExt;
 use nodesync_protocol::{ForwardedEnd, Job, JobEnd, KeyVersions, ReadConsistency, Reply};
 use nodesync_service::plan::jobs::JobPlanner;
@@ -180,8 +180,8 @@ impl JobForwarding {
         downgrade_job(&mut self.job, cx.hints.level(self.asked));
         let rules = cx.hints.reached_rules(self.asked);
         self.job.returns_messages = rules.orders_messages;
-        self.job.returns_versions =
-            self.job.no_loop && self.job.tracks_keys && rules.returns_key_states;
+        self.job.returns_reads = self.job.tracks_keys && rules.returns_key_states;
+        self.job.returns_versions = self.job.returns_reads && self.job.no_loop;
         // The messages of a MULTI keep their order only if they return to this node, or go through
         // a log.
         let loses_positions = self.job.is_transaction
@@ -235,14 +235,15 @@ impl JobForwarding {
         };
         match end {
             Some(ForwardedEnd::Done(replies)) => self.done(replies),
-            Some(ForwardedEnd::WithMessages(mut replies, messages)) => {
-                // Publish the messages before the client has its reply and can publish again.
-                let mut counts = Vec::with_capacity(messages.len());
-                for message in &messages {
-                    counts.push(cx.node.publish_for_client(message));
-                }
-                self.job.insert_subscriber_counts(&mut replies, &counts);
-                self.done(replies)
+            Some(ForwardedEnd::WithMessages(replies, messages)) => {
+                self.publish_and_end(cx, replies, &messages)
+            }
+            Some(ForwardedEnd::WithReads(replies, messages, undeclared)) => {
+                // Only a key for which the connection has registered beforehand may be polled.
+                self.versions.retain(|versions| !undeclared.contains(&versions.key));
+                let mut end = self.publish_and_end(cx, replies, &messages)?;
+                end.add_read_elsewhere(undeclared);
+                Some(end)
             }
             Some(ForwardedEnd::Discarded) => Some(JobEnd::Discarded),
             // Another group is taking over the metadata. Try again.
@@ -271,6 +272,20 @@ impl JobForwarding {
             }
             None => Some(self.job.unserved_elsewhere(Unknown::Forgotten.into())),
         }
+    }
+
+    /// Publishes the job's messages before the client has its reply and can publish again.
+    fn publish_and_end(
+        &mut self,
+        cx: &mut Context<'_>,
+        mut replies: Vec<Reply>,
+        messages: &[Publication],
+    ) -> Option<JobEnd> {
+        if !messages.is_empty() {
+            let counts: Vec<_> = messages.iter().map(|it| cx.node.publish_for_client(it)).collect();
+            self.job.insert_subscriber_counts(&mut replies, &counts);
+        }
+        self.done(replies)
     }
 
     /// Takes the replies of the job. `None` if its changed libraries must first reach all groups.

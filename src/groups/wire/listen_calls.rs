@@ -21,7 +21,7 @@ pub enum ListenCall {
     /// Waits at most `millis` for keyspace notifications after the log index `since` → `Events`.
     /// `classes` has a bit for each wanted class of `notify-keyspace-events`.
     Events { since: Option<Index>, classes: u16, millis: u64 },
-    /// Like `Events`, with more bits for the classes that have subkey channels → `Events`.
+    /// Like `Events`, with more bits: for subkey channels and for invalidations → `Events`.
     SubkeyEvents { since: Option<Index>, classes: u32, millis: u64 },
     /// Asks the called member to keep its latest events, so that it can take over from another
     /// member → `Done`.

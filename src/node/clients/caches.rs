@@ -55,6 +55,8 @@ pub struct ClientTracking {
     /// and a writer checks the flag after its write. If the client has read the old value, it held
     /// the lock of the key's slot before the writer did, so the writer sees the flag.
     are_used: AtomicBool,
+    /// True if any client is in broadcast mode. The poke of the thread `groups` publishes it.
+    has_prefixes: AtomicBool,
     /// `tracking-table-max-keys`. 0 means no limit.
     keys_max: AtomicUsize,
     memory: Arc<ClientMemory>,
@@ -77,6 +79,7 @@ impl ClientTracking {
         ClientTracking {
             table: Mutex::default(),
             are_used: AtomicBool::new(false),
+            has_prefixes: AtomicBool::new(false),
             keys_max: AtomicUsize::new(0),
             memory,
             push_bytes_max,
@@ -87,6 +90,11 @@ impl ClientTracking {
     /// True if any client tracks keys. Only then must changes be reported.
     pub fn are_used(&self) -> bool {
         self.are_used.load(Ordering::Relaxed)
+    }
+
+    /// True if any client tracks prefixes (BCAST), and so needs the changes of all Raft groups.
+    pub fn has_prefixes(&self) -> bool {
+        self.has_prefixes.load(Ordering::Relaxed)
     }
 
     /// Replaces the tracking options of a client. `redirect` is the client that REDIRECT names.
@@ -113,6 +121,7 @@ impl ClientTracking {
         client.exchange_table_bytes(of_client, table.prefix_bytes_of(client.id));
         self.memory.exchange_shared(of_all, table.prefix_bytes());
         self.are_used.store(!table.is_unused(), Ordering::Relaxed);
+        self.has_prefixes.store(table.counts().prefixes > 0, Ordering::Relaxed);
     }
 
     /// Gives a tracking client new options while replies to its earlier commands are outstanding.
@@ -178,6 +187,12 @@ impl ClientTracking {
     pub fn changed(&self, keys: &[Key], source: ChangeSource) {
         let entry = if let ChangeSource::Entry(index) = source { index } else { NO_ENTRY };
         self.table.lock().changed(keys, source, |stale, targets| self.tell(stale, entry, targets));
+    }
+
+    /// Reports changes in another Raft group.
+    pub fn changed_elsewhere(&self, stale: InvalidatedKeys) {
+        let tell = |stale, targets| self.tell(stale, NO_ENTRY, targets);
+        self.table.lock().changed_elsewhere(stale, tell);
     }
 
     /// Reports that this log entry has replaced the whole state of the store.

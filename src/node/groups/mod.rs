@@ -38,8 +38,8 @@ use nodesync_groups::{
 use nodesync_protocol::{EventClasses, Job, ServerInfo};
 use nodesync_script_runs::speculation::Speculation;
 use nodesync_service::{
-    Answer, ChangeSource, ElementCounts, Feed, Inbox, ReplyTo, Request, RequestHandle, SearchJob,
-    SubscribersQuery, Ticket,
+    Answer, ChangeSource, ElementCounts, Feed, Inbox, InvalidatedKeys, ReplyTo, Request,
+    RequestHandle, SearchJob, SubscribersQuery, Ticket,
 };
 use nodesync_store::{ReaderJob, Resolution, Snapshot, Store};
 
@@ -270,6 +270,14 @@ impl GroupNode for RealNode<'_> {
 
     fn notify(&mut self, publication: &Publication) {
         pubsub::deliver_notification(self.shared, publication);
+    }
+
+    fn tracks_prefixes(&self) -> bool {
+        self.shared.core.caches.has_prefixes()
+    }
+
+    fn invalidate_prefixes(&mut self, stale: InvalidatedKeys) {
+        self.shared.core.caches.changed_elsewhere(stale);
     }
 
     fn watch_changes(&mut self) {

@@ -228,6 +228,9 @@ fn track(
         Some(tracking) if is_ahead => shared.core.caches.overlap(client, other, tracking),
         tracking => shared.core.caches.track(client, other, tracking),
     }
+    if shared.core.caches.has_prefixes() && shared.store.has_groups() {
+        shared.groups.poke();
+    }
     Reply::OK
 }
 

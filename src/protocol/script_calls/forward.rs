@@ -38,6 +38,9 @@ pub enum ForwardedEnd {
     Done(Vec<Reply>),
     /// One reply for each step, and the messages that the job [returns](Job::returns_messages).
     WithMessages(Vec<Reply>, Vec<Publication>),
+    /// The replies and messages, and the undeclared keys that the job
+    /// [returns](Job::returns_reads).
+    WithReads(Vec<Reply>, Vec<Publication>, Vec<Key>),
     /// A key of WATCH has changed, and nothing is done.
     Discarded,
     /// Nothing is done, because the receiving group does not serve this slot.
@@ -96,6 +99,8 @@ enum ForwardedStep {
     Address(String),
     // After those: `Job::returns_messages`.
     ReturnMessages,
+    // After those: `Job::returns_reads`.
+    ReturnReads,
     // After all others: `Job::returns_versions`.
     ReturnVersions,
 }
@@ -106,6 +111,7 @@ struct EncodedWords(Vec<u8>);
 
 byte_form!(enum ForwardedEnd {
     0 Done(replies), 1 Discarded, 2 Elsewhere(slot), 3 WithMessages(replies, messages),
+    4 WithReads(replies, messages, keys),
 });
 byte_form!(struct DelegatedJob { job, rights });
 byte_form!(struct KeyVersions { key, before, after });
@@ -127,6 +133,7 @@ byte_form!(enum ForwardedStep {
     72 ReturnMessages,
     73 Protect(prefixes),
     74 ReturnVersions,
+    75 ReturnReads,
 });
 
 impl Job {
@@ -270,6 +277,9 @@ impl Job {
         if self.returns_messages {
             steps.push(ForwardedStep::ReturnMessages);
         }
+        if self.returns_reads {
+            steps.push(ForwardedStep::ReturnReads);
+        }
         if self.returns_versions {
             steps.push(ForwardedStep::ReturnVersions);
         }
@@ -295,6 +305,7 @@ impl Job {
             ForwardedJob::from_bytes(bytes).ok()?;
         let mut caller = Caller::of_identity(caller, server_info, state)?;
         let no_loop = steps.pop_if(|step| matches!(step, ForwardedStep::ReturnVersions)).is_some();
+        let tracks_keys = steps.pop_if(|step| matches!(step, ForwardedStep::ReturnReads)).is_some();
         let returns_messages =
             steps.pop_if(|step| matches!(step, ForwardedStep::ReturnMessages)).is_some();
         if let Some(ForwardedStep::Address(address)) = steps.last_mut() {
@@ -310,6 +321,7 @@ impl Job {
             ForwardedStep::PublishBarrier
             | ForwardedStep::Address(_)
             | ForwardedStep::ReturnMessages
+            | ForwardedStep::ReturnReads
             | ForwardedStep::ReturnVersions => None,
             ForwardedStep::Run { words, keys, database, is_by_sha, is_read_only } => {
                 let (request, spans) = words.join().filter(|(_, spans)| spans.len() > 2)?;
@@ -344,9 +356,10 @@ impl Job {
             is_transaction,
             watched,
             consistency,
-            tracks_keys: false,
+            tracks_keys,
             no_loop,
             returns_versions: false,
+            returns_reads: false,
             has_searched: true,
             request_bytes: 0,
             suspended: None,
@@ -364,7 +377,10 @@ impl Job {
     /// because only this node knows the shapes of their replies.
     pub fn take_forwarded_end(&self, bytes: &[u8]) -> Option<ForwardedEnd> {
         let mut end = ForwardedEnd::from_bytes(bytes).ok()?;
-        if let ForwardedEnd::Done(replies) | ForwardedEnd::WithMessages(replies, _) = &mut end {
+        if let ForwardedEnd::Done(replies)
+        | ForwardedEnd::WithMessages(replies, _)
+        | ForwardedEnd::WithReads(replies, ..) = &mut end
+        {
             for (step, reply) in self.steps.iter().zip(replies) {
                 if let (JobStep::Store(queued), Reply::Bulk(outcome)) = (step, &*reply) {
                     *reply = queued.reply(Outcome::from_bytes(outcome).ok()?, &self.caller);
@@ -391,12 +407,22 @@ impl Job {
         {
             replies.clear();
         }
-        // No change in another group reaches this node, so the keys count as changed at once.
-        let keys = if self.tracks_keys { self.forwarded_keys() } else { Vec::new() };
-        let read = keys.into_iter().map(|key| (key, KeyState::Present(Version::default())));
-        let mut end = JobEnd::of_replies(replies, read.collect());
+        let mut end = JobEnd::of_replies(replies, Vec::new());
+        if self.tracks_keys {
+            end.add_read_elsewhere(self.forwarded_keys());
+        }
         self.unbundle(&mut end);
         end
+    }
+}
+
+impl JobEnd {
+    /// Notes keys that the job has read in another group. No change there reaches this node, so
+    /// they count as changed at once.
+    pub fn add_read_elsewhere(&mut self, keys: Vec<Key>) {
+        if let JobEnd::Done { read, .. } = self {
+            read.extend(keys.into_iter().map(|key| (key, KeyState::Present(Version::default()))));
+        }
     }
 }
 

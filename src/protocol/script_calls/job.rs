@@ -39,6 +39,8 @@ pub struct Job {
     pub no_loop: bool,
     /// True if the job asks another group for the [`KeyVersions`](crate::KeyVersions) of its keys.
     pub returns_versions: bool,
+    /// True if the job asks another group for the undeclared keys that its scripts have read.
+    pub returns_reads: bool,
     /// True once the other groups were asked for the scripts that this group lacks.
     pub has_searched: bool,
     /// Set once a script of the job has waited for another group.
@@ -98,6 +100,7 @@ impl Job {
             tracks_keys: false,
             no_loop: false,
             returns_versions: false,
+            returns_reads: false,
             has_searched: false,
             suspended: None,
             request_bytes: 0,

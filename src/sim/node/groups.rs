@@ -21,8 +21,8 @@ use nodesync_protocol::{EventClasses, Job, ServerInfo};
 use nodesync_script_runs::Scripts;
 use nodesync_script_runs::speculation::Speculation;
 use nodesync_service::{
-    Answer, ElementCounts, Feed, ReplyTo, Request, RequestHandle, SearchJob, Shell,
-    SubscribersQuery, Ticket, WaitingPops,
+    Answer, ElementCounts, Feed, InvalidatedKeys, ReplyTo, Request, RequestHandle, SearchJob,
+    Shell, SubscribersQuery, Ticket, WaitingPops,
 };
 use nodesync_store::{Change, ReaderJob, Resolution, Snapshot, Store, Writer};
 
@@ -69,6 +69,7 @@ struct Output {
     loads: Vec<ReaderJob>,
     lines: Vec<String>,
     notifications: Vec<Publication>,
+    invalidations: Vec<InvalidatedKeys>,
     own_messages: Vec<Publication>,
     failure: Option<String>,
 }
@@ -213,6 +214,15 @@ impl GroupNode for Turn<'_> {
         self.output.notifications.push(publication.clone());
     }
 
+    /// The simulated listener wants both kinds of events, or none.
+    fn tracks_prefixes(&self) -> bool {
+        self.wanted_events != EventClasses::default()
+    }
+
+    fn invalidate_prefixes(&mut self, stale: InvalidatedKeys) {
+        self.output.invalidations.push(stale);
+    }
+
     fn watch_changes(&mut self) {}
 
     fn read_feed(&self, read: &mut dyn FnMut(&Feed)) {
@@ -336,6 +346,7 @@ impl Node<'_> {
                 hold,
                 wanted_events,
                 notifications,
+                invalidations,
                 ..
             } = groups.as_deref_mut()?;
             if mem::replace(before, seen) != seen {
@@ -374,6 +385,7 @@ impl Node<'_> {
             let inputs: Vec<GroupInput> = inputs.filter_map(spoil).collect();
             *due = groups.work(turn, inputs);
             notifications.append(&mut all.notifications);
+            invalidations.append(&mut all.invalidations);
             process.own_messages.get_mut().append(&mut all.own_messages);
             Some(all)
         })?

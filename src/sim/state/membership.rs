@@ -10,7 +10,9 @@ use nodesync_base::types::groups::{Layout, TransactionId};
 use nodesync_base::types::{Database, Entry, Index, Publication, Term};
 use nodesync_groups::{GroupInput, GroupSettings, Groups, LinkId};
 use nodesync_protocol::EventClasses;
-use nodesync_service::{Answer, ForwardedRequest, Forwarder, Inbox, ReplyTo, Ticket};
+use nodesync_service::{
+    Answer, ForwardedRequest, Forwarder, Inbox, InvalidatedKeys, ReplyTo, Ticket,
+};
 use nodesync_store::Snapshot;
 use parking_lot::Mutex;
 
@@ -80,6 +82,8 @@ pub struct GroupThread {
     pub wanted_events: EventClasses,
     /// … and those that have come since the latest look.
     pub notifications: Vec<Publication>,
+    /// The invalidations that have come for a client that tracks all keys (BCAST).
+    pub invalidations: Vec<InvalidatedKeys>,
 }
 
 impl GroupThread {
@@ -99,6 +103,7 @@ impl GroupThread {
             hold: Default::default(),
             wanted_events: EventClasses::default(),
             notifications: Vec::new(),
+            invalidations: Vec::new(),
         }
     }
 }

@@ -13,6 +13,8 @@ fn listeners_hear_publications_of_both_groups_and_moves_of_their_keys() {
     for side in Side::both(&groups) {
         publications_reach_the_other_group_once_and_in_order(&side);
         a_foreign_key_is_not_left_in_a_cache(&side);
+        an_undeclared_foreign_key_of_a_script_is_not_left_in_a_cache(&side);
+        a_tracked_prefix_covers_the_other_group(&side);
         noloop_withholds_no_change_after_a_pipeline_that_ends_with_a_read(&side);
         noloop_hides_only_the_writes_of_the_own_script(&side, &side.own("lock"));
         noloop_hides_only_the_writes_of_the_own_script(&side, &side.foreign("lock"));
@@ -38,6 +40,35 @@ fn a_foreign_key_is_not_left_in_a_cache(side: &Side<'_>) {
     let (mut cache, key) = (Cache::new(side.node, &[]), side.foreign("cached"));
     assert_eq!(cache.reader.get(&key), None);
     side.other.resp().set(&key, "new");
+    cache.hear(Some(&key));
+}
+
+fn an_undeclared_foreign_key_of_a_script_is_not_left_in_a_cache(side: &Side<'_>) {
+    const READ: &str = "return redis.call('get', ARGV[1])";
+    let (declared, key) = (side.foreign("declared"), side.foreign("undeclared"));
+    for options in [&[][..], &["NOLOOP"]] {
+        for command in ["EVAL", "EVAL_RO"] {
+            for keys in [&["0"][..], &["1", &declared]] {
+                let mut cache = Cache::new(side.node, options);
+                cache.reader.call(&[&[command, READ], keys, &[&key]].concat()).unwrap();
+                side.other.resp().set(&key, "new");
+                cache.hear(Some(&key));
+            }
+        }
+    }
+}
+
+fn a_tracked_prefix_covers_the_other_group(side: &Side<'_>) {
+    let key = side.foreign("broadcast");
+    let mut cache = Cache::new(side.node, &["BCAST", "PREFIX", &key]);
+    side.other.resp().set(&key, "at once");
+    cache.hear_of_key_or_all(&key);
+    // By now the node has subscribed, so it knows each changed key.
+    for writer in [side.other, side.node] {
+        writer.resp().set(&key, "later");
+        cache.hear(Some(&key));
+    }
+    assert_eq!(ask(&mut side.other.resp(), &format!("DEL {key}")).number(), Some(1));
     cache.hear(Some(&key));
 }
 

@@ -1,8 +1,9 @@
 //! The invariants of the clients that hear the whole cluster. A reader of `CHANGES … CLUSTER` gets
 //! each key's changes once and in order, also across moves. A subscriber gets each keyspace
-//! notification of another group at most once.
+//! notification of another group at most once. A client that tracks all keys (BCAST) gets an
+//! invalidation after each change in another group.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::mem;
 
 use nodesync_base::types::groups::Ownership;
@@ -30,6 +31,8 @@ pub struct FeedChecker {
     unread: BTreeMap<Key, VecDeque<(GroupId, Index)>>,
     /// The number of committed notifications that the subscriber has not got, by channel and key.
     unheard: BTreeMap<(Value, Value), u64>,
+    /// The keys of other groups that have changed since their latest invalidation.
+    stale: BTreeSet<Key>,
 }
 
 impl FeedChecker {
@@ -53,6 +56,11 @@ impl FeedChecker {
         self.unread.is_empty()
     }
 
+    /// True if the tracking client has got an invalidation after every committed change.
+    pub fn is_cache_fresh(&self) -> bool {
+        self.stale.is_empty()
+    }
+
     /// Notes the changes that a group has committed.
     pub fn note_changes(&mut self, place: usize, group: GroupId, changes: &[Change]) {
         if !self.is_on {
@@ -65,6 +73,9 @@ impl FeedChecker {
                 unread.push_back((group, change.index));
             }
             if place > 0 {
+                if is_of_key {
+                    self.stale.insert(change.key.clone());
+                }
                 notify(classes(), change, &[], |Publication { channel, message, .. }| {
                     let event = (channel.clone(), message[..].into());
                     *self.unheard.entry(event).or_default() += 1;
@@ -76,8 +87,17 @@ impl FeedChecker {
     /// Takes the notifications that the subscriber has got, and subscribes again after a restart.
     pub fn hear_notifications(&mut self, worlds: &mut Worlds) {
         let process = worlds[0].machines()[0].process.as_mut();
-        let Some(thread) = process.and_then(|process| process.groups.as_mut()) else { return };
+        let Some(thread) = process.and_then(|process| process.groups.as_mut()) else {
+            // A client drops its cache with its connection.
+            return self.stale.clear();
+        };
         thread.wanted_events = classes();
+        for invalidated in mem::take(&mut thread.invalidations) {
+            match invalidated {
+                Some(keys) => keys.iter().for_each(|key| _ = self.stale.remove(key)),
+                None => self.stale.clear(),
+            }
+        }
         for Publication { channel, message, .. } in mem::take(&mut thread.notifications) {
             worlds.coverage.count("notifications of other groups");
             let event = (channel, message);

@@ -53,6 +53,7 @@ pub(super) fn read_feed_across_moves(stage: &mut ClusterStage) {
     stage.expect(B, "SET k{b} 2", "OK");
     drop(pause);
     stage.wait("clients learn of all changes", SERVICE_MAX, |it| it.oracle().feed.is_all_read());
+    stage.wait("caches learn of all changes", SERVICE_MAX, |it| it.oracle().feed.is_cache_fresh());
     stage.demand_path("arrivals in the cluster's feed");
 }
 
