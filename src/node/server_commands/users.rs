@@ -3,6 +3,7 @@
 //! closes the connections that a change has deprived of their rights, and logs each change. It also
 //! makes the passwords of ACL GENPASS.
 
+use std::mem;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -127,6 +128,56 @@ fn learn(users: &SharedUsers, status: &Status, applied: Index) {
         // The awaited entry may have been truncated from the log.
         if applied >= last {
             users.complete();
+        }
+    }
+}
+
+/// The clients that a node admits before it has caught up with its cluster.
+///
+/// A node that has never had users admits clients at once. But the cluster may have got a password
+/// while the node was down or empty, and a change of the password ends no login by itself.
+pub struct EarlyLogins {
+    /// The users by which the node has admitted clients. `None` once those logins are final.
+    users: Option<Arc<Users>>,
+    revision: u64,
+    /// True until the node's group has entered the cluster that it extends.
+    is_outside: bool,
+}
+
+impl EarlyLogins {
+    /// Begins before the node applies its first entry.
+    pub fn new(shared: &Shared) -> EarlyLogins {
+        let users = shared.store.users();
+        EarlyLogins {
+            revision: users.revision(),
+            users: users.are_current().then(|| users.get()),
+            is_outside: shared.is_outside(),
+        }
+    }
+
+    /// Takes an entry or a snapshot that has followed the entry `previous`. Closes all clients if
+    /// it shows that their logins were outdated.
+    #[inline]
+    pub fn applied(&mut self, shared: &Shared, previous: Index, is_own: bool) {
+        let was_outside = self.is_outside;
+        self.is_outside = was_outside && shared.is_outside();
+        let (Some(early), users) = (&self.users, shared.store.users()) else { return };
+        let revision = users.revision();
+        if mem::replace(&mut self.revision, revision) == revision || *early == users.get() {
+            return;
+        }
+        let is_from_before_start = shared.core.first_leader_last().is_none_or(|it| previous < it);
+        if !was_outside && (is_own || !is_from_before_start) {
+            self.users = None;
+            return;
+        }
+        // Further changes may follow, so no client logs in before the node has them all.
+        if users.are_current() {
+            users.wait_for(Index::MAX);
+        }
+        if early.get(Users::DEFAULT) != users.get().get(Users::DEFAULT) {
+            shared.clients.list().iter().for_each(|client| client.evict());
+            self.users = None;
         }
     }
 }

@@ -670,6 +670,11 @@ impl Core {
         self.shell.lock().replica().newcomer()
     }
 
+    /// The end of the log of the first leader that this process has heard, or `None` before that.
+    pub fn first_leader_last(&self) -> Option<Index> {
+        self.shell.lock().replica().first_leader_last()
+    }
+
     /// True if this node has no unfinished work.
     pub fn is_idle(&self) -> bool {
         self.shell.lock().is_idle()

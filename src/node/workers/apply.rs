@@ -37,7 +37,7 @@ use crate::process::files::FileLogReader;
 use crate::process::supervisor::WatchdogThread;
 use crate::search::{cache, indexer};
 use crate::server_commands::backup_writer;
-use crate::server_commands::users::UserChange;
+use crate::server_commands::users::{EarlyLogins, UserChange};
 use crate::state::pubsub;
 use crate::state::queues::{ApplyJob, SnapshotHold, SnapshotWork};
 use crate::state::shared::Shared;
@@ -134,6 +134,7 @@ struct Applier<'a> {
     /// The work that waits for the repair of a damaged value.
     held: BlockedApplyQueue,
     look_ahead: LookAhead,
+    early_logins: EarlyLogins,
     /// The feature level (the version of the formats in use) that is recorded in the data
     /// directory.
     noted: Option<Level>,
@@ -169,6 +170,7 @@ impl<'a> Applier<'a> {
             failed: false,
             held: BlockedApplyQueue::default(),
             look_ahead: LookAhead::default(),
+            early_logins: EarlyLogins::new(shared),
             noted: None,
             digest: Weak::new(),
             snapshots: RunningSnapshots::new(shared),
@@ -275,7 +277,9 @@ impl<'a> Applier<'a> {
             ApplyWork::Restore(snapshot) => {
                 let subscribers = self.subscribe();
                 let freeing = self.snapshots.begin_freeing();
+                let previous = self.writer.applied().index;
                 let replaced = Box::new((self.writer.restore(*snapshot), freeing));
+                self.early_logins.applied(self.shared, previous, false);
                 self.held.clear().iter().for_each(|_| core.step([Input::SnapshotFailed]));
                 self.look_ahead = LookAhead::default();
                 self.residency.restored();
@@ -283,6 +287,7 @@ impl<'a> Applier<'a> {
                 self.shared.files.submit(SnapshotWork::Discard(replaced));
                 self.publish_changes(subscribers, None);
                 self.send_messages(subscribers, None, false, false);
+                self.tell_other_groups(false);
                 pubsub::note_applied(self.shared, self.writer.applied().index);
                 self.note_evictable();
                 core.waits.changed();
@@ -530,6 +535,7 @@ impl<'a> Applier<'a> {
             let throttle = |reason: WaitFor<'_>| self.snapshots.throttle(self.shared, &reason);
             // Outcomes cost memory, so collect them only for requests of this process.
             let applied = self.writer.apply_throttled(entry, own.is_some(), Some(&throttle));
+            self.early_logins.applied(self.shared, entry.index - 1, own.is_some());
             if let Err(ApplyError::Unreadable { .. }) = applied {
                 self.held.put_back(entries, &self.writer);
                 self.shared.repair.wake();

@@ -102,6 +102,11 @@ impl Replica {
         if self.state_fetch.needs_state() { Index::MAX } else { self.restart.awaited(&self.raft) }
     }
 
+    /// The end of the log of the first leader that this process has heard, or `None` before that.
+    pub fn first_leader_last(&self) -> Option<Index> {
+        self.restart.first_leader_last()
+    }
+
     /// The members by this node's log.
     pub fn members(&self) -> &Members {
         self.raft.members()

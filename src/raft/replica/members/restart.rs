@@ -67,10 +67,12 @@ impl Restart {
     /// An index at or after each entry that was committed before this process began, if it knows
     /// one. Its own log does not tell: a node may apply an entry before its disk has it.
     pub fn log_end_at_start(&self, raft: &Raft) -> Option<Index> {
-        match self.goal {
-            Goal::Leader { last, .. } if raft.is_voter() => Some(last),
-            _ => None,
-        }
+        self.first_leader_last().filter(|_| raft.is_voter())
+    }
+
+    /// The goal that a leader has set.
+    pub fn first_leader_last(&self) -> Option<Index> {
+        if let Goal::Leader { last, .. } = self.goal { Some(last) } else { None }
     }
 
     fn is_goal_committed(&self, raft: &Raft) -> bool {

@@ -2,6 +2,8 @@
 
 use std::fs;
 
+use rustix::process::Signal;
+
 use crate::cluster::users::log_in;
 use crate::common::client::{Resp, ask};
 use crate::common::cluster::{Cluster, Node};
@@ -83,6 +85,36 @@ fn a_flag_a_file_and_a_variable_each_close_a_declared_user() {
     // Fewer rights must not bring the old `nopass` back.
     expect(&mut admin(node), "ACL SETUSER default -@all +@read +info +ping", "+OK");
     assert_closed(node);
+}
+
+#[test]
+fn a_node_that_has_missed_the_first_password_keeps_no_early_login() {
+    let _shared = shared();
+    let mut cluster = Cluster::start(3, &[]);
+    cluster.nodes[0].kill();
+    expect(&mut cluster.nodes[2].resp(), "CONFIG SET requirepass secret", "+OK");
+    admin(&cluster.nodes[2]).set("private", "value");
+    for has_lost_directory in [false, true] {
+        if has_lost_directory {
+            cluster.nodes[0].kill();
+            fs::remove_dir_all(&cluster.nodes[0].dir).unwrap();
+        }
+        // The node learns nothing while its peers are frozen.
+        cluster.nodes[1..].iter().for_each(|node| node.signal(Signal::STOP));
+        cluster.nodes[0].start();
+        let mut early = anonymous(&cluster.nodes[0]);
+        expect(&mut early, "PING", "+PONG");
+        cluster.nodes[1..].iter().for_each(|node| node.signal(Signal::CONT));
+
+        let is_closed = || {
+            let reply =
+                Resp::connect(cluster.nodes[0].port).ok()?.call(&["GET", "private"]).ok()?;
+            reply.error()?.starts_with("NOAUTH").then_some(())
+        };
+        eventually("the node has the password", SOON, is_closed);
+        let reply = early.call(&["GET", "private"]);
+        assert!(reply.as_ref().ok().is_none_or(|it| it.error().is_some()), "{reply:?}");
+    }
 }
 
 #[test]
