@@ -10,7 +10,7 @@ use nodesync_node::health::Report;
 use nodesync_persistence::archive::upload::MoveStatus;
 
 use super::exit::{IO, ToolError, VIOLATION};
-use super::status::{Answer, ask_all_groups};
+use super::status::{Answer, ask_all_groups, without_foreign_nodes};
 
 /// The time in which members that have just started find each other, and decide.
 const WAIT_MAX: Duration = Duration::from_secs(30);
@@ -20,7 +20,7 @@ const PAUSE: Duration = Duration::from_millis(200);
 
 /// Confirms the move, and returns the text for a success.
 pub fn confirm(address: &str, options: &Options) -> Result<String, ToolError> {
-    let ask = || ask_all_groups(&[address.into()], options, &[]);
+    let ask = || without_foreign_nodes(&ask_all_groups(&[address.into()], options, &[]));
     if let [(address, Err(error))] = &ask()[..] {
         return Err((IO, format!("{address}: {error}")));
     }

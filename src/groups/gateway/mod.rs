@@ -53,7 +53,7 @@ use crate::compat::responses::{downgrade, may_offer, may_pack, refusal_for_lock}
 use crate::compat::{compounds, watches};
 use crate::gossip::details::own_details;
 use crate::gossip::discovery::locate;
-use crate::gossip::{Gossip, Recipient, describe};
+use crate::gossip::{Gossip, Recipient, describe, predecessor};
 use crate::listening::source::ListenSource;
 use crate::node::Origin;
 use crate::routing::script_cache::{self, ScriptHandover};
@@ -553,6 +553,11 @@ impl Gateway {
             }
             Some(layout) if layout.retired.contains(&newcomer.founding.id) => {
                 Some(Body::Refused("that group was removed, or replaced by a restored copy".into()))
+            }
+            // No final refusal: the addresses become free if that group or its member is removed.
+            // The newcomer finds the reason in the layout.
+            Some(layout) if predecessor(layout, &newcomer).is_some() => {
+                Some(description(cx, Recipient::Unknown))
             }
             // A restored group may not know all group numbers that are in use.
             Some(layout) if layout.ownership != Ownership::Valid => {

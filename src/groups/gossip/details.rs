@@ -9,6 +9,7 @@ use std::time::Duration;
 use nodesync_base::types::GroupId;
 use nodesync_base::types::groups::Layout;
 
+use super::dead_groups::dispensable;
 use crate::calls::{Context, GossipPurpose, Purpose};
 use crate::wire::message::{Addressed, Call, Details};
 
@@ -22,6 +23,7 @@ pub(crate) fn own_details(cx: &Context<'_>) -> Details {
         commit_micros: Some(facts.commit_time.as_micros() as u64),
         roster: Some(facts.roster),
         move_progress: cx.hints.meter.progress(cx.node.now()),
+        dispensable: Some(dispensable(cx)).filter(|groups| !groups.is_empty()),
     }
 }
 
@@ -44,6 +46,7 @@ pub(crate) fn take_details(
         cx.hints.set_roster(group, roster);
     }
     cx.hints.set_move(group, details.move_progress);
+    cx.hints.dead_groups.take_list(cx.node.now(), group, details.dispensable.unwrap_or_default());
 }
 
 /// Records the details of this node's own group.
@@ -98,8 +101,8 @@ mod tests {
     #[test]
     fn a_reader_skips_the_fields_of_a_newer_version() {
         let move_progress = Some(MoveProgress { bytes_per_second: 9, seconds_left: 2 });
-        let all =
-            Details { commit_micros: Some(7), roster: Some(Roster::default()), move_progress };
+        let (roster, dispensable) = (Some(Roster::default()), Some(vec![GroupId(3)]));
+        let all = Details { commit_micros: Some(7), roster, move_progress, dispensable };
         for details in [all, Details::default()] {
             let mut fields = Vec::<(u8, Bytes)>::from_bytes(&details.to_bytes()).unwrap();
             fields.insert(0, (200, "newer".into()));

@@ -9,10 +9,11 @@
 //! whether its slots are still its own.
 //!
 //! A new group has no layout. Its leader asks the metadata group for a number, and proposes the
-//! layout that comes back.
+//! layout that comes back. A group that has lost all its data directories looks new too, so a new
+//! group at the addresses of a known one gets no number.
 //!
-//! `details` handles the optional fields of a description, and `discovery` finds groups at new
-//! addresses.
+//! `details` handles the optional fields of a description, `discovery` finds groups at new
+//! addresses, and `dead_groups` removes a group that cannot leave by itself.
 //!
 //! # Trust
 //!
@@ -34,6 +35,7 @@
 //! The group with the lowest number owns the metadata. When it leaves, the next group takes over by
 //! logging the removal together with the final copy.
 
+pub(crate) mod dead_groups;
 pub(crate) mod details;
 pub(crate) mod discovery;
 
@@ -42,7 +44,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use nodesync_base::clock::Now;
-use nodesync_base::types::groups::{GossipReport, GroupStep, Layout, Ownership, Stage};
+use nodesync_base::types::groups::{GossipReport, Group, GroupStep, Layout, Ownership, Stage};
 use nodesync_base::types::{GroupId, Level};
 use nodesync_commands::GroupStepExt;
 use nodesync_store::{completes_metadata, downgrade_metadata};
@@ -181,6 +183,21 @@ pub(crate) fn describe(cx: &Context<'_>, recipient: Recipient<'_>) -> Option<Des
     })
 }
 
+/// The group of the cluster that has a member at one of a new group's addresses.
+///
+/// The new nodes are then most likely that group's own, started without their data directories. As
+/// a further group they would vanish in its restore, which waits for an answer from every group.
+pub(crate) fn predecessor(layout: &Layout, newcomer: &Group) -> Option<GroupId> {
+    if layout.for_newcomer(newcomer.founding.id).is_some() {
+        return None;
+    }
+    let is_reused =
+        |address: &String| address != OWN && newcomer.members.iter().any(|(_, new)| new == address);
+    let shares_address =
+        |number: &GroupId| layout.groups[number].members.iter().any(|(_, at)| is_reused(at));
+    layout.remaining().find(shares_address)
+}
+
 impl Gossip {
     /// Takes the description of another group.
     pub fn hear(&mut self, cx: &mut Context<'_>, description: Description) {
@@ -223,9 +240,11 @@ impl Gossip {
             }
         }
         self.learn(cx, &layout);
+        dead_groups::remove_requested(cx, &layout);
         if self.report_at <= now {
             self.report_at = now + INTERVAL;
             self.report_restored_empty(cx, layout.own);
+            dead_groups::refresh(cx, &layout);
             refresh_own_details(cx, &layout);
             forget_stale_details(cx, &layout);
         }
@@ -351,6 +370,15 @@ impl Gossip {
         // users and rights.
         let has_metadata = report.layout.keeps_metadata() && report.metadata.is_some();
         let facts = cx.node.facts();
+        let predecessor = facts.group.as_ref().and_then(|own| predecessor(&report.layout, own));
+        cx.hints.set_predecessor(predecessor);
+        if let Some(group) = predecessor {
+            return cx.node.log(format!(
+                "Waiting to enter the cluster: these new nodes have addresses of group {group}. If \
+                 that group has lost its data directories, restore group {group} as in \
+                 docs/guides/lost-cluster.md. `nodesync status` has the other remedies"
+            ));
+        }
         if report.layout.has_removals() && !facts.level.rules().has_group_removal {
             let line = "Waiting for feature level 8: the cluster has removed a group";
             return cx.node.log(line.into());

@@ -16,6 +16,7 @@ use nodesync_base::types::groups::{Layout, Owner, Ownership, SlotMap};
 use nodesync_base::types::{Failure, GroupId, Level, NodeId, Outcome, Rejected, Rules};
 use nodesync_store::Store;
 
+use super::dead_groups::DeadGroups;
 use super::move_meter::MoveMeter;
 use super::pauses::Pauses;
 use crate::wire::message::{Description, MoveProgress, Roster};
@@ -39,6 +40,8 @@ pub struct ClusterTopology {
     pub moves: BTreeMap<GroupId, MoveProgress>,
     /// The latest roster (standbys and zones) of each other group.
     pub rosters: BTreeMap<GroupId, Roster>,
+    /// The group whose addresses keep this node's new group from entering the cluster.
+    pub predecessor: Option<GroupId>,
 }
 
 /// The node's layout, and what other nodes have told it.
@@ -55,6 +58,9 @@ pub(crate) struct Hints {
     waits_for: String,
     moves: BTreeMap<GroupId, MoveProgress>,
     rosters: BTreeMap<GroupId, Roster>,
+    predecessor: Option<GroupId>,
+    /// The silent groups that no other group needs.
+    pub dead_groups: DeadGroups,
     /// True if this node is a standby: a member that never votes, and may lag.
     pub is_standby: bool,
     /// Measures the move that this node leads.
@@ -115,6 +121,11 @@ impl Hints {
         let layout = self.layout.as_ref()?;
         if layout.is_removed(group) {
             return Some(Outcome::Done);
+        }
+        // A dead group cannot log its `leave`, so gossip logs the removal in this group.
+        if self.dead_groups.request_removal(group) {
+            let text = format!("TRYAGAIN the removal of the silent group {group} is under way");
+            return Some(Outcome::Error(text.as_bytes().into()));
         }
         // A group below that level could no longer read the layouts of the others.
         let failure = match layout.remaining().map(|other| self.level(other)).min().flatten() {
@@ -324,6 +335,11 @@ impl Hints {
         is_news
     }
 
+    /// Records the group whose addresses keep this node's new group from entering the cluster.
+    pub fn set_predecessor(&mut self, group: Option<GroupId>) {
+        self.has_news |= std::mem::replace(&mut self.predecessor, group) != group;
+    }
+
     /// The latest report on the move of a group.
     pub fn move_of(&self, source: GroupId) -> Option<MoveProgress> {
         self.moves.get(&source).copied()
@@ -351,7 +367,7 @@ impl Hints {
 
     /// The cluster as this node knows it, if that has changed since the last call.
     pub fn take_picture(&mut self) -> Option<ClusterTopology> {
-        let owners = self.owners.as_ref().filter(|_| std::mem::take(&mut self.has_news))?.clone();
+        let owners = std::mem::take(&mut self.has_news).then(|| self.owners())?;
         let others = self.heard.clone();
         let moves = self.moves.clone();
         Some(ClusterTopology {
@@ -360,6 +376,7 @@ impl Hints {
             waits_for: self.waits_for.clone(),
             moves,
             rosters: self.rosters.clone(),
+            predecessor: self.predecessor,
         })
     }
 }

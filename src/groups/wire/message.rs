@@ -398,6 +398,8 @@ pub struct Details {
     pub roster: Option<Roster>,
     /// The progress of a move. Only the leader sends it, while it copies slots.
     pub move_progress: Option<MoveProgress>,
+    /// The silent groups that this group does not need, if there are any.
+    pub dispensable: Option<Vec<GroupId>>,
 }
 
 impl ByteForm for Details {
@@ -406,6 +408,7 @@ impl ByteForm for Details {
             (1_u8, self.commit_micros.as_ref().map(ByteForm::to_bytes)),
             (2, self.roster.as_ref().map(ByteForm::to_bytes)),
             (3, self.move_progress.as_ref().map(ByteForm::to_bytes)),
+            (4, self.dispensable.as_ref().map(ByteForm::to_bytes)),
         ];
         let present: Vec<_> =
             fields.into_iter().filter_map(|(tag, bytes)| Some((tag, bytes?))).collect();
@@ -419,6 +422,7 @@ impl ByteForm for Details {
                 1 => details.commit_micros = Some(ByteForm::from_bytes(&bytes)?),
                 2 => details.roster = Some(ByteForm::from_bytes(&bytes)?),
                 3 => details.move_progress = Some(ByteForm::from_bytes(&bytes)?),
+                4 => details.dispensable = Some(ByteForm::from_bytes(&bytes)?),
                 _ => {}
             }
         }

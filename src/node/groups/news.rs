@@ -116,7 +116,8 @@ fn report(before: Option<&Layout>, layout: &Layout) {
         (None | Some(Ownership::Valid | Ownership::Unconfirmed(_)), Ownership::Replaced) => {
             log::error!(
                 target: "FAILURE",
-                "A restored copy has taken the place of group {own}: stop this node"
+                "A restored copy has taken the place of group {own}: stop this node. \
+                 `nodesync status` says how to go back to its data"
             )
         }
         (before, Ownership::Removed) if before != Some(&Ownership::Removed) => log::warn!(

@@ -14,6 +14,9 @@ use super::group_report::GroupReport;
 use super::member::{ADD_SPACE, space_remedy};
 use super::report::Report;
 
+/// The page of the manual that restores a lost group.
+pub const LOST_GUIDE: &str = "docs/guides/lost-cluster.md";
+
 /// The condition of a group that lacks a majority or a leader.
 pub fn leadership(has_quorum: bool, has_leader: bool) -> Option<Condition> {
     if !has_quorum {
@@ -46,6 +49,19 @@ pub fn lost_directories() -> Condition {
                   Otherwise stop all nodes, let `nodesync check DIRS` name the most complete \
                   directory, also among the former ones, and see `nodesync recover`";
     Condition::new(Kind::NoMajority, cause, remedy)
+}
+
+/// The condition of a new group that does not enter its cluster, because it has addresses of
+/// another group.
+pub fn kept_out(report: &Report) -> Option<Condition> {
+    let group = report.predecessor()?;
+    let cause = format!("new nodes at the addresses of group {group} wait to enter the cluster");
+    let remedy = format!(
+        "if that group has lost its data directories, restore group {group} as in {LOST_GUIDE}. \
+         If it owns no slots, run `nodesync slots remove {group} --node NODE` at another group \
+         instead. A further group needs addresses of its own"
+    );
+    Some(Condition::new(Kind::GroupDown, cause, &remedy))
 }
 
 /// The conditions of the group's replicated state. Pass the report of the member that has applied
@@ -147,11 +163,23 @@ pub fn outage_advice(group: &GroupReport) -> Option<(&'static str, &'static str)
         "serving" => return None,
         "unconfirmed" => (
             "it was restored, and serves once all other groups have answered",
-            "start the other groups. At new addresses, all groups but the first need --extend",
+            "start the other groups, or follow their remedies. At new addresses, all groups but \
+             the first need --extend",
         ),
-        "replaced" => ("a restored copy has its place", "stop these nodes"),
+        "replaced" => (
+            "a restored copy has its place",
+            "stop these nodes. To go back to their data, stop the copy too, run `nodesync recover` \
+             on one of these directories, and start the other members with empty ones",
+        ),
         "removed" => ("it has left the cluster", "stop these nodes, and ask another one"),
-        _ if group.slots.is_empty() => ("backups of the cluster fail", "start its nodes"),
-        _ => ("commands for its slots and backups of the cluster fail", "start its nodes"),
+        _ if group.slots.is_empty() => (
+            "backups of the cluster fail",
+            "start its nodes. If their data directories are lost, run \
+             `nodesync slots remove GROUP --node NODE`, or restore it if it is the first group",
+        ),
+        _ => (
+            "commands for its slots and backups of the cluster fail",
+            "start its nodes. If their data directories are lost, restore the group",
+        ),
     })
 }

@@ -10,6 +10,8 @@ use nodesync_base::types::groups::SlotSet;
 pub struct GroupReport {
     /// The group's id.
     pub number: u32,
+    /// The `cluster_id` of its members. SLOTS LIST and older releases do not report it.
+    pub cluster_id: Option<String>,
     /// `serving`, or the reason why the group does not serve.
     pub state: String,
     /// The slots that the group owns.
@@ -48,6 +50,7 @@ impl GroupReport {
         };
         GroupReport {
             number,
+            cluster_id: fields.get("cluster_id").map(ToString::to_string),
             state: text("state").into(),
             slots: slots(text("slots")),
             keys: text("keys").parse().unwrap_or(0),

@@ -45,6 +45,9 @@ const MEMORY_PARTS: [(&str, &str); 5] = [
     ("tracking", "used_memory_tracking"),
 ];
 
+/// Begins a `backup_error` whose cause is in the cluster, and not in `--backup-dir`.
+pub(crate) const UNREADABLE_SOURCE: &str = "cannot read the data";
+
 const WAIT: &str = "wait before you stop another member";
 const FIND_SLOWNESS: &str = "check the members' disks, their load and the network";
 const FREE_MEMORY: &str = "delete keys, raise maxmemory at all members, or set an eviction policy";
@@ -281,8 +284,12 @@ fn maxdisk(id: u32, report: &Report) -> Option<Condition> {
 fn backups(id: u32, report: &Report) -> Option<Condition> {
     let (dropped, error) = (report.number("backups_dropped")?, report.text("backup_error"));
     if !error.is_empty() {
-        let remedy = "mend --backup-dir, which is best on another volume. The next backup ends \
-                      the warning";
+        let remedy = if error.starts_with(UNREADABLE_SOURCE) {
+            "make all groups serve, and follow their other remedies. The next backup ends the \
+             warning"
+        } else {
+            "mend --backup-dir, which is best on another volume. The next backup ends the warning"
+        };
         return Some(Condition::at(
             id,
             Kind::BackupFailing,

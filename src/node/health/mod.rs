@@ -60,6 +60,7 @@ pub fn conditions(report: &Report) -> Vec<Condition> {
         }
         leadership => Vec::from_iter(leadership),
     };
+    found.extend(group::kept_out(report));
     found.extend(member::of_itself(report, has_quorum));
     found.extend(member::of_peers(report));
     found.extend(group::of_data(report));

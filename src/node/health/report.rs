@@ -142,6 +142,18 @@ impl Report {
         self.fields.get("availability_zone").filter(|zone| !zone.is_empty()).cloned()
     }
 
+    /// The id that all groups of the node's cluster share. `None` for an older release, and while
+    /// the node does not know its cluster.
+    pub fn groups_cluster_id(&self) -> Option<&str> {
+        self.fields.get("groups_cluster_id").map(String::as_str).filter(|id| *id != "none")
+    }
+
+    /// The group whose addresses keep the node's new group from entering the cluster. Only the new
+    /// group's leader reports it.
+    pub fn predecessor(&self) -> Option<u64> {
+        self.number("group_predecessor").filter(|group| *group > 0)
+    }
+
     /// The node's own id.
     pub fn id(&self) -> Option<u32> {
         self.text("node_id").parse().ok()

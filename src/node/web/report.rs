@@ -87,6 +87,7 @@ fn group(group: GroupView) -> Value {
     json!({
         "id": group.number.0,
         "own": group.is_own,
+        "cluster_id": group.log_id.map(|id| format!("{id:016x}")),
         "state": group.state,
         "slots": ranges(group.slots),
         "keys": group.keys,

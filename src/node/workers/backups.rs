@@ -19,6 +19,7 @@ use super::backup_series::BackupSeries;
 use crate::clients::backup_stream::BackupStream;
 use crate::clients::cluster_backup::ClusterBackup;
 use crate::config::BackupPlan;
+use crate::health::member::UNREADABLE_SOURCE;
 use crate::server_commands::backup::begin_cluster;
 use crate::server_commands::backup_writer::{self, NativeFormat, stopping};
 use crate::state::shared::Shared;
@@ -157,9 +158,14 @@ fn await_recipients(shared: &Shared) -> io::Result<Recipients> {
     }
 }
 
+/// Marks an error as the cluster's, so that its remedy does not blame `--backup-dir`.
+fn of_source(error: io::Error) -> io::Error {
+    io::Error::new(error.kind(), format!("{UNREADABLE_SOURCE}: {error}"))
+}
+
 /// Writes a backup, which appears only when it is complete. Then removes the oldest backups.
 fn back_up(shared: &Shared, series: &mut BackupSeries<'_>, waiter: &Arc<Waiter>) -> io::Result<()> {
-    let mut source = BackupSource::open(shared, waiter)?;
+    let mut source = BackupSource::open(shared, waiter).map_err(of_source)?;
     let (mut left, scope) = match (&source, shared.store.layout()) {
         (BackupSource::Cluster(_, len), _) => (*len, ", of all groups".into()),
         (BackupSource::Snapshot(stream), Some(layout)) => {
@@ -168,11 +174,11 @@ fn back_up(shared: &Shared, series: &mut BackupSeries<'_>, waiter: &Arc<Waiter>)
         (BackupSource::Snapshot(stream), None) => (stream.total(), String::new()),
     };
     // Get the keys after the source: they must be at least as new as its state.
-    let recipients = await_recipients(shared)?;
+    let recipients = await_recipients(shared).map_err(of_source)?;
     let (store, name) = (Arc::clone(&series.store), series.next_name());
     let mut upload = store.create_long(&name, left)?;
     recipients.encrypt(&mut upload, &mut |out| {
-        while let Some(piece) = source.next(shared)? {
+        while let Some(piece) = source.next(shared).map_err(of_source)? {
             series.make_space(left)?;
             out.write_all(&piece)?;
             left = left.saturating_sub(piece.len() as u64);

@@ -21,7 +21,7 @@ use nodesync_raft::wal::is_full;
 use crate::tools::disk::sync_times;
 use crate::tools::exit::{INCONCLUSIVE, IO, ToolError, USAGE};
 use crate::tools::paint;
-use crate::tools::status::{ClusterView, ask_all_groups};
+use crate::tools::status::{ClusterView, ask_all_groups, without_foreign_nodes};
 use crate::tools::table::{Column, table};
 use advice::Finding;
 use network::Visit;
@@ -64,7 +64,7 @@ pub fn run(args: &DoctorArgs) -> Result<u8, ToolError> {
     let space = machine::space(&args.dir).map_err(failed)?;
     let answers = ask_all_groups(&info.addresses, &info.options, &[]);
     let view = ClusterView::of_all_groups(&answers);
-    let mut members = network::visit(answers, &info.options);
+    let mut members = network::visit(without_foreign_nodes(&answers), &info.options);
     if info.is_default {
         // The machine may have no node yet. One that denies access is there, and is reported.
         members.retain(|visit| visit.found.as_ref().err().is_none_or(|it| it.denial.is_some()));

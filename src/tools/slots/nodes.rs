@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use nodesync_client::{Connection, Error, Options, Reply};
 use nodesync_node::config::CallError;
-use nodesync_node::health::GroupReport;
+use nodesync_node::health::{GroupReport, Report};
 
 use super::PAUSE;
 use crate::tools::exit::{IO, ToolError, VIOLATION};
@@ -30,13 +30,15 @@ pub struct Nodes {
     connections: BTreeMap<String, Connection>,
     /// True once a node has listed the groups.
     has_listed: bool,
+    /// The cluster of the first node that has named one.
+    cluster_id: Option<String>,
 }
 
 impl Nodes {
     /// A cluster of which one node is known.
     pub fn new(address: String, options: Options) -> Nodes {
         let (addresses, connections) = ([address].into(), BTreeMap::new());
-        Nodes { options, addresses, connections, has_listed: false }
+        Nodes { options, addresses, connections, has_listed: false, cluster_id: None }
     }
 
     /// The groups, as the asked node knows them. A source's move is as its leader reports it.
@@ -100,15 +102,27 @@ impl Nodes {
     }
 
     fn call_at(&mut self, address: &str, words: &[&str]) -> Result<Reply, Error> {
-        let quick =
-            Options { connect_timeout: LIST_MAX, timeout: LIST_MAX, ..self.options.clone() };
         let kept = self.connections.remove(address);
-        let mut connection =
-            kept.map_or_else(|| Connection::connect_cancellable(address, &quick), Ok)?;
+        let mut connection = kept.map_or_else(|| self.connect(address), Ok)?;
         connection.set_timeout(if words == LIST { LIST_MAX } else { self.options.timeout });
         let reply = connection.call(words)?;
         self.connections.insert(address.to_owned(), connection);
         Ok(reply)
+    }
+
+    /// Connects to a node of this cluster. Another cluster may have the addresses of a lost group.
+    fn connect(&mut self, address: &str) -> Result<Connection, Error> {
+        let quick =
+            Options { connect_timeout: LIST_MAX, timeout: LIST_MAX, ..self.options.clone() };
+        let mut connection = Connection::connect_cancellable(address, &quick)?;
+        // A user without the right to INFO gets no check, and neither does an older release.
+        if let Reply::Bulk(text) = connection.call(&["INFO", "groups"])?
+            && let Some(id) = Report::parse(&String::from_utf8_lossy(&text)).groups_cluster_id()
+            && self.cluster_id.get_or_insert_with(|| id.into()) != id
+        {
+            return Err(Error::Refused("the node belongs to another cluster".into()));
+        }
+        Ok(connection)
     }
 }
 

@@ -1,19 +1,20 @@
 //! The joint state of all groups of a cluster.
 
 use nodesync_base::types::groups::SlotSet;
+use nodesync_node::config::CallError;
+use nodesync_node::health::group::LOST_GUIDE;
 use nodesync_node::health::{self, Condition, GroupReport, Report, Severity};
 
 use super::ask::Answer;
-use super::view::{ClusterView, Health, Member, latest_report};
+use super::view::{
+    ClusterView, FOREIGN_NODE_REMEDY, Health, Member, foreign_node, foreign_predicate,
+    latest_report,
+};
 
 impl ClusterView {
     /// Puts the answers of all groups together. With one group it is [`ClusterView::new`].
     pub fn of_all_groups(answers: &[Answer]) -> ClusterView {
-        let mut reports = answers.iter().filter_map(|(_, answer)| answer.as_ref().ok());
-        // One node's list gives each slot one owner. A mix of lists would not, during a move.
-        let Some(guide) = reports.find(|report| report.groups.len() > 1) else {
-            return ClusterView::new(answers);
-        };
+        let Some(guide) = guide(answers) else { return ClusterView::new(answers) };
         let mut whole = ClusterView {
             name: guide.text("cluster").into(),
             id: "none".into(),
@@ -27,6 +28,8 @@ impl ClusterView {
         for group in &guide.groups {
             whole.add_group(group.clone(), ClusterView::new(&answers_of(group, guide, answers)));
         }
+        whole.conditions.extend(foreign_nodes(guide, answers, &whole.members));
+        whole.health = Health::of(&whole.conditions);
         whole
     }
 
@@ -36,7 +39,13 @@ impl ClusterView {
         // Only the leader knows what a move waits for.
         let leader = view.members.iter().find(|member| Some(member.id) == view.leader);
         let told = leader.and_then(|leader| leader.report.as_ref());
-        if let Some(own) = told.and_then(|it| it.groups.iter().find(|it| it.number == number)) {
+        let own = told.and_then(|it| it.groups.iter().find(|it| it.number == number));
+        // A replaced copy believes that it serves until it hears another group.
+        let is_stale = |own: &GroupReport| {
+            let ids = own.cluster_id.as_ref().zip(group.cluster_id.as_ref());
+            own.is_serving() && ids.is_some_and(|(own, listed)| own != listed)
+        };
+        if let Some(own) = own.filter(|own| !is_stale(own)) {
             (group.moving, group.to, group.note) = (own.moving.clone(), own.to, own.note.clone());
             (group.state, group.leader) = (own.state.clone(), own.leader);
             (group.bytes_per_second, group.seconds_left) = (own.bytes_per_second, own.seconds_left);
@@ -60,7 +69,6 @@ impl ClusterView {
             severity: it.severity.min(worst),
             ..it
         }));
-        self.health = Health::of(&self.conditions);
         if self.groups.is_empty() && view.health != Health::Unreachable {
             (self.id, self.leader) = (view.id, view.leader);
         }
@@ -73,16 +81,91 @@ impl ClusterView {
     }
 }
 
+/// The report whose list of groups counts. One node's list gives each slot one owner. A mix of
+/// lists would not, during a move.
+fn guide(answers: &[Answer]) -> Option<&Report> {
+    answers.iter().filter_map(|(_, answer)| answer.as_ref().ok()).find(|it| it.groups.len() > 1)
+}
+
+/// The group in the guide's list whose log this node has.
+fn group_by_log<'a>(guide: &'a Report, report: &Report) -> Option<&'a GroupReport> {
+    guide.groups.iter().find(|it| it.cluster_id.as_deref() == Some(report.text("cluster_id")))
+}
+
+/// The group in the guide's list that has a member at this address.
+fn group_by_address<'a>(guide: &'a Report, address: &str) -> Option<&'a GroupReport> {
+    guide.groups.iter().find(|group| group.has_member_at(address))
+}
+
+/// True if a node is no part of the guide's cluster. An address proves nothing: the nodes of a
+/// group that start without their data directories found a new cluster there.
+fn is_foreign(guide: &Report, report: &Report) -> bool {
+    let ids = guide.groups_cluster_id().zip(report.groups_cluster_id());
+    group_by_log(guide, report).is_none() && ids.is_some_and(|(own, other)| own != other)
+}
+
+/// The answers, with an error in place of each report from another cluster.
+pub fn without_foreign_nodes(answers: &[Answer]) -> Vec<Answer> {
+    let guide = guide(answers);
+    let checked = |(address, answer): &Answer| match (guide, answer) {
+        (Some(guide), Ok(report)) if is_foreign(guide, report) => {
+            (address.clone(), Err(CallError::other(&format!("it {}", foreign_predicate(report)))))
+        }
+        _ => (address.clone(), answer.clone()),
+    };
+    answers.iter().map(checked).collect()
+}
+
+/// The number of the group to which an answer belongs; `None` for a node of another cluster.
+fn group_of(guide: &Report, (address, answer): &Answer) -> Option<u32> {
+    let listed = group_by_address(guide, address).map(|group| group.number);
+    let Ok(report) = answer else { return listed };
+    match group_by_log(guide, report) {
+        Some(group) => Some(group.number),
+        None if is_foreign(guide, report) => None,
+        // A restored or a replaced copy knows its number, and an empty member only its address.
+        None if report.groups.len() > 1 => Some(report.group()),
+        None => listed.or(Some(report.group())),
+    }
+}
+
 /// The answers that concern a group.
 fn answers_of(group: &GroupReport, guide: &Report, answers: &[Answer]) -> Vec<Answer> {
-    let is_member = |(address, answer): &Answer| {
-        // The address counts first: a member with an empty directory does not know its group.
-        let listed = guide.groups.iter().find(|group| group.has_member_at(address));
-        let number = listed.map(|it| it.number).or(answer.as_ref().ok().map(Report::group));
-        number == Some(group.number)
-    };
+    let is_member = |answer: &Answer| group_of(guide, answer) == Some(group.number);
     // Members may know a silent peer by another address, under which its error is filed.
     let has_report = answers.iter().any(|answer| answer.1.is_ok() && is_member(answer));
-    let concerns = |answer: &&Answer| is_member(answer) || has_report && answer.1.is_err();
-    answers.iter().filter(concerns).cloned().collect()
+    let checked = answers.iter().zip(without_foreign_nodes(answers));
+    let own =
+        checked.filter(|(answer, checked)| is_member(answer) || has_report && checked.1.is_err());
+    let mut own: Vec<Answer> = own.map(|(_, checked)| checked).collect();
+    // The first report names the group's log, so a replaced copy must not come first.
+    own.sort_by_key(|(_, it)| !it.as_ref().is_ok_and(|it| group_by_log(guide, it).is_some()));
+    own
+}
+
+/// The conditions of the nodes that belong to another cluster.
+fn foreign_nodes(guide: &Report, answers: &[Answer], members: &[Member]) -> Vec<Condition> {
+    let reports = answers.iter().filter_map(|(at, answer)| Some((at, answer.as_ref().ok()?)));
+    let of_node = |(address, report): (&String, &Report)| {
+        let listed = group_by_address(guide, address);
+        let group = listed.map(|group| group.number);
+        let has_answered = members.iter().any(|it| it.group == group && it.report.is_some());
+        let Some(lost) = listed.filter(|it| !has_answered && !it.is_serving()) else {
+            return Condition { group, ..foreign_node(address, report, FOREIGN_NODE_REMEDY) };
+        };
+        let number = lost.number;
+        let (severity, otherwise) = if lost.slots.is_empty() {
+            (Severity::Degraded, format!("run `nodesync slots remove {number} --node NODE`"))
+        } else {
+            (Severity::Critical, format!("restore group {number} as in {LOST_GUIDE}"))
+        };
+        // A group with `--extend` waits, but the first group serves as an empty cluster.
+        let risk = if report.groups.is_empty() { "" } else { ": writes to them miss this cluster" };
+        let remedy = format!(
+            "stop these nodes{risk}. Start them with the group's own data directories. If those \
+             are lost, {otherwise}"
+        );
+        Condition { group, severity, ..foreign_node(address, report, &remedy) }
+    };
+    reports.filter(|(_, report)| is_foreign(guide, report)).map(of_node).collect()
 }

@@ -23,6 +23,7 @@ use crate::tools::exit::{INCONCLUSIVE, IO, ToolError, USAGE, VIOLATION};
 use crate::tools::keyboard::Keyboard;
 use crate::tools::paint;
 use crate::tools::table::terminal_width;
+pub use all_groups::without_foreign_nodes;
 #[cfg(feature = "tools")]
 pub use ask::ping;
 pub use ask::{Answer, ask, ask_all_groups};

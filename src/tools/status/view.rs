@@ -17,6 +17,10 @@ use crate::tools::wrap::wrapped;
 const FULL_NODE_REMEDY: &str = "the node runs: log in as another administrator by --user and \
                                 --requirepass-file, or close some of its clients";
 
+/// The remedy for a node of another cluster.
+pub(super) const FOREIGN_NODE_REMEDY: &str =
+    "correct --node. If a member belongs there, start it with its own data directory instead";
+
 /// The health of a cluster in a word, from the best to the worst.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Health {
@@ -35,9 +39,10 @@ impl Health {
     pub(super) fn of(conditions: &[Condition]) -> Health {
         let of_one = |condition: &Condition| match (condition.severity, condition.kind) {
             (Severity::Warning, _) => Health::Healthy,
-            (Severity::Critical, ConditionKind::NoMajority | ConditionKind::Unreachable) => {
-                Health::NoMajority
-            }
+            (
+                Severity::Critical,
+                ConditionKind::NoMajority | ConditionKind::Unreachable | ConditionKind::ForeignNode,
+            ) => Health::NoMajority,
             _ => Health::Degraded,
         };
         conditions.iter().map(of_one).max().unwrap_or(Health::Healthy)
@@ -118,10 +123,7 @@ impl ClusterView {
             if other == name && (other_id == id || other_id == "none") {
                 add(&mut members, address, report);
             } else {
-                let cause = format!("{address} belongs to another cluster: {other} {other_id}");
-                let remedy = "correct --node. If a member belongs there, start it with its own \
-                              data directory instead";
-                conditions.push(Condition::new(ConditionKind::ForeignNode, cause, remedy));
+                conditions.push(foreign_node(address, report, FOREIGN_NODE_REMEDY));
             }
         }
         let members: Vec<Member> = members.into_values().collect();
@@ -139,8 +141,10 @@ impl ClusterView {
         } else {
             conditions.extend(health::group::leadership(has_quorum, leader.is_some()));
         }
-        // Without a leader nobody catches up, whatever is missing.
-        let may_catch_up = has_quorum && can_elect;
+        let kept_out = members.iter().find_map(|it| health::group::kept_out(it.report.as_ref()?));
+        // Without a leader, or outside of the cluster, nobody catches up, whatever is missing.
+        let may_catch_up = has_quorum && can_elect && kept_out.is_none();
+        conditions.extend(kept_out);
         conditions.extend(members.iter().flat_map(|it| it.conditions(answers, may_catch_up)));
         conditions.extend(latest_report(&members).into_iter().flat_map(health::group::of_data));
         conditions.extend(gone_replica(&members));
@@ -211,6 +215,19 @@ impl ClusterView {
             }
         }
     }
+}
+
+/// The condition of a node that belongs to another cluster.
+pub(super) fn foreign_node(address: &str, report: &Report, remedy: &str) -> Condition {
+    let predicate = foreign_predicate(report);
+    let found =
+        Condition::new(ConditionKind::ForeignNode, format!("{address} {predicate}"), remedy);
+    Condition { subject: address.into(), ..found.about(&predicate) }
+}
+
+/// The words that name the cluster of such a node.
+pub(super) fn foreign_predicate(report: &Report) -> String {
+    format!("belongs to another cluster: {} {}", report.text("cluster"), report.text("cluster_id"))
 }
 
 /// The report of the member that has applied the most.
@@ -448,6 +465,41 @@ last contact
         let members = ClusterView::of_all_groups(&answers).members;
         let ones = members.iter().filter(|member| member.id == 1).map(|member| member.group);
         assert_eq!(ones.collect::<Vec<_>>(), [Some(1), Some(2)]);
+    }
+
+    #[test]
+    fn a_node_counts_for_the_group_whose_log_it_has() {
+        // The ghost, group 3, has the addresses of group 2.
+        let listing = |state: &str| {
+            format!(
+                "groups_cluster_id:00ab\n\
+                 group1:state=serving,slots=0-99,members=1@h:1 2@h:2 3@h:3,cluster_id=00ab\n\
+                 group2:state=silent,slots=100-16383,members=1@i:1,cluster_id=00cd\n\
+                 group3:state={state},members=1@i:1,cluster_id=00ef\n"
+            )
+        };
+        let view_with = |address: &str, fields: &str| {
+            let mut answers = [1, 2, 3].map(|id| answer(id, &listing("serving"))).to_vec();
+            let text = format!("node_id:1\ncluster:c\nraft_quorum_alive:yes\n{fields}");
+            answers.push((address.into(), Ok(Report::parse(&text))));
+            ClusterView::of_all_groups(&answers)
+        };
+        let answering = |view: &ClusterView| {
+            let members = view.members.iter().filter(|member| member.report.is_some());
+            Vec::from_iter(members.filter_map(|member| member.group))
+        };
+        let ghost = view_with("i:1", &format!("cluster_id:00ef\ngroup_id:3\n{}", listing("")));
+        assert_eq!(answering(&ghost), [1, 1, 1, 3]);
+        let copy = view_with("i:1", &format!("cluster_id:0011\ngroup_id:2\n{}", listing("")));
+        assert_eq!(answering(&copy), [1, 1, 1, 2]);
+        for (address, group, remedy) in [("i:1", 1, "restore group 2"), ("j:1", 9, "--node")] {
+            let fields = format!("cluster_id:0022\ngroups_cluster_id:0022\ngroup_id:{group}\n");
+            let view = view_with(address, &fields);
+            assert_eq!(answering(&view), [1, 1, 1]);
+            let cause = format!("{address} belongs to another cluster: c 0022");
+            let is_named = |it: &String| it.contains(&cause) && it.contains(remedy);
+            assert!(view.concerns().iter().any(is_named), "{view:?}");
+        }
     }
 
     #[test]

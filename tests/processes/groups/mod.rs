@@ -15,6 +15,7 @@ mod lexicon;
 mod listeners;
 mod load;
 mod long_replies;
+mod lost;
 mod moves;
 mod operators;
 mod outage;

@@ -29,6 +29,8 @@ const DOUBT_MS: u64 = 2_000;
 pub struct GroupView {
     pub number: GroupId,
     pub is_own: bool,
+    /// The id of the group's log, which its members report as `cluster_id`.
+    pub log_id: Option<u64>,
     /// `serving`, `silent`, `leaderless`, `unconfirmed` (restored, and may have missed slot moves),
     /// `replaced` (by a restored copy) or `removed`.
     pub state: &'static str,
@@ -61,6 +63,7 @@ pub fn groups(shared: &Shared) -> Vec<GroupView> {
     let mut own = GroupView {
         number: GroupId::FIRST,
         is_own: true,
+        log_id: facts.group.as_ref().map(|group| group.founding.id),
         state: state(&Ownership::Valid, facts.leader),
         slots: SlotSet::of(SlotRange::ALL),
         keys: shared.store.stats().keys,
@@ -89,11 +92,13 @@ pub fn groups(shared: &Shared) -> Vec<GroupView> {
         let roster = picture.as_ref().and_then(|picture| picture.rosters.get(&number)).cloned();
         let roster = roster.unwrap_or_default();
         let mut view = GroupView { state: "silent", members, roster, ..GroupView::default() };
+        view.log_id = Some(group.founding.id);
         if let Some((at, heard)) = picture.as_ref().and_then(|picture| picture.others.get(&number))
         {
             (view.keys, view.applied, view.leader) =
                 (heard.keys, heard.report.applied, heard.leader);
             (view.members, view.away) = (heard.report.group.members.clone(), heard.away.clone());
+            view.log_id = Some(heard.report.group.founding.id);
             view.follow(&heard.report.layout, &heard.waits_for);
             view.silence = Some(shared.clock.now().since(*at));
             if view.silence > Some(SILENCE) {
@@ -175,14 +180,33 @@ pub fn list(shared: &Shared) -> Reply {
     Reply::Array(groups(shared).into_iter().map(row).collect())
 }
 
+/// Appends the lines that say to which cluster this node's group belongs.
+fn membership(shared: &Shared, out: &mut String) {
+    let (founding, has_caught_up) =
+        (shared.core.greeting().founding, shared.core.awaited().is_none());
+    let layout = shared.store.layout();
+    let is_removed = layout.as_ref().is_some_and(|layout| layout.ownership == Ownership::Removed);
+    line(out, "group_removed", yes_or_no(is_removed));
+    // The first layout names the cluster after the log of its only group so far. But a node that
+    // is still catching up may yet get a layout.
+    let own_log = founding.filter(|_| has_caught_up).map(|founding| founding.id);
+    line(out, "groups_cluster_id", id_text(layout.map(|layout| layout.cluster).or(own_log)));
+    // Only the leader asks for admission, so a former leader's knowledge may be old.
+    let asks = shared.is_outside() && shared.core.leader() == Some(shared.id);
+    let predecessor = shared.groups.picture.lock().as_ref().and_then(|it| it.predecessor);
+    line(out, "group_predecessor", predecessor.filter(|_| asks).map_or(0, |group| group.0));
+}
+
+fn id_text(id: Option<u64>) -> String {
+    id.map_or("none".into(), |id| format!("{id:016x}"))
+}
+
 /// The section Groups of INFO: this node's group, then a line for each group.
 pub fn section(shared: &Shared, _: &Status, out: &mut String) {
     let groups = groups(shared);
     let own = groups.iter().find(|group| group.is_own).cloned().unwrap_or_default();
     line(out, "group_id", own.number);
-    let is_removed =
-        shared.store.layout().is_some_and(|layout| layout.ownership == Ownership::Removed);
-    line(out, "group_removed", yes_or_no(is_removed));
+    membership(shared, out);
     line(out, "groups_known", groups.len());
     line(out, "groups_serving", groups.iter().filter(|group| group.state == "serving").count());
     line(out, "slots_owned", own.slots.len());
@@ -211,6 +235,7 @@ pub fn section(shared: &Shared, _: &Status, out: &mut String) {
             ("note", group.note.replace([',', '='], "")),
             ("bytes_per_second", figure(group.progress.map(|it| it.bytes_per_second))),
             ("seconds_left", figure(group.progress.map(|it| it.seconds_left))),
+            ("cluster_id", id_text(group.log_id)),
         ];
         let fields = fields.map(|(name, value)| format!("{name}={value}"));
         line(out, &format!("group{}", group.number), fields.join(","));

@@ -67,6 +67,66 @@ pub fn stop_the_replaced_group(kind: Kind) -> Option<Ended> {
     raised.ends(groups.node(1))
 }
 
+pub fn go_back_to_the_replaced_group(kind: Kind) -> Option<Ended> {
+    let mut groups = Groups::halved([1, 1], &[]);
+    let file = back_up(groups.node(2));
+    write_kept(&mut groups.node(1).resp());
+    let dir = groups.node(2).dir.clone();
+    groups.second.nodes[0].kill();
+    fs::rename(&dir, dir.with_extension("old")).unwrap();
+    restore(&file, groups.node(2));
+    groups.start_all();
+    groups.wait_until_ready();
+    groups.second.nodes[0].kill();
+    fs::remove_dir_all(&dir).unwrap();
+    fs::rename(dir.with_extension("old"), &dir).unwrap();
+    groups.start_all();
+    let raised = Raised::at(groups.node(2), kind, "run `nodesync recover`");
+    groups.second.nodes[0].stop();
+    let (code, out, errors) = for_node(&["recover", "--yes"], groups.node(2));
+    assert_eq!(code, Some(0), "{out}{errors}");
+    groups.start_all();
+    raised.ends(groups.node(1))
+}
+
+pub fn restore_the_lost_group(kind: Kind) -> Option<Ended> {
+    let mut groups = groups(kind);
+    // The nodes of the first group found another cluster, and those of the second one wait.
+    let number = if kind == Kind::ForeignNode { 1 } else { 2 };
+    let file = back_up(groups.node(number));
+    let lost = if number == 1 { &mut groups.first } else { &mut groups.second };
+    lost.nodes[0].kill();
+    fs::remove_dir_all(&lost.nodes[0].dir).unwrap();
+    groups.start_all();
+    let raised = Raised::at(groups.node(2), kind, &format!("restore group {number}"));
+    let lost = if number == 1 { &mut groups.first } else { &mut groups.second };
+    lost.nodes[0].stop();
+    fs::remove_dir_all(&lost.nodes[0].dir).unwrap();
+    restore(&file, &lost.nodes[0]);
+    groups.start_all();
+    raised.ends(groups.node(2))
+}
+
+pub fn remove_the_dead_group(kind: Kind) -> Option<Ended> {
+    let mut groups = groups(kind);
+    groups.second.nodes[0].kill();
+    let raised = Raised::at(groups.node(1), kind, "nodesync slots remove");
+    let port = groups.node(1).port.to_string();
+    raised.run("nodesync slots remove", &[("GROUP", "2"), ("NODE", &port)]);
+    raised.ends(groups.node(1))
+}
+
+pub fn start_the_group_that_the_backup_lacks(kind: Kind) -> Option<Ended> {
+    let scratch = tempfile::tempdir().unwrap();
+    let dir = format!("--backup-dir={}", scratch.path().display());
+    let mut groups = Groups::halved([1, 1], &["--backup-every=1s", "--request-timeout=500", &dir]);
+    write_kept(&mut groups.node(1).resp());
+    groups.second.nodes[0].kill();
+    let raised = Raised::at(groups.node(1), kind, "make all groups serve");
+    groups.start_all();
+    raised.ends(groups.node(1))
+}
+
 pub fn stop_the_removed_group(kind: Kind) -> Option<Ended> {
     let mut groups = groups(kind);
     succeed(&format!("slots remove 2 --node {}", groups.node(1).port));

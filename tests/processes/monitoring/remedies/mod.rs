@@ -65,7 +65,8 @@ walk! {
         members::recover_the_most_complete_directory,
         members::empty_the_directories_beside_the_recovered_node, members::start_all_new_members;
     GroupDown: groups::start_the_group, groups::start_the_other_groups,
-        groups::stop_the_replaced_group;
+        groups::stop_the_replaced_group, groups::go_back_to_the_replaced_group,
+        groups::restore_the_lost_group;
     Unreachable: access::start_the_node, access::correct_the_login,
         access::correct_the_flags_of_tls, clients::log_in_as_an_administrator;
     MemoryFull: memory::delete_keys, memory::raise_maxmemory, memory::set_maxdisk,
@@ -88,8 +89,10 @@ walk! {
     WrongPeerSecret: credentials::give_it_the_secret_of_the_others,
         credentials::restart_it_without_the_secret_file;
     WrongCertificate: credentials::give_it_a_certificate_of_their_authority;
-    ForeignNode: members::start_the_member_in_place_of_the_stranger;
-    EmptyGroupDown: groups::start_the_group, groups::stop_the_removed_group;
+    ForeignNode: members::start_the_member_in_place_of_the_stranger,
+        groups::restore_the_lost_group;
+    EmptyGroupDown: groups::start_the_group, groups::stop_the_removed_group,
+        groups::remove_the_dead_group;
     Removed: groups::stop_the_removed_group;
     Joining: members::start_all_new_members, members::recover_the_most_complete_directory,
         members::wait_for_a_returning_member, members::mend_what_keeps_the_newcomer_out;
@@ -126,7 +129,8 @@ walk! {
         disks::move_the_backups;
     DiskLow: disks::delete_keys_for_space, disks::move_the_backups;
     MaxdiskLow: memory::raise_maxdisk, #[ignore = "long: .ci/release"] memory::delete_keys_on_disk;
-    BackupFailing: disks::mend_the_backup_directory;
+    BackupFailing: disks::mend_the_backup_directory,
+        groups::start_the_group_that_the_backup_lacks;
     BackupsDropped: disks::move_the_backups, disks::keep_fewer_backups;
     RedisReplicaFailing: redis::remove_what_the_replica_cannot_hold,
         #[ignore = "long: .ci/release"] redis::detach_the_replica;
