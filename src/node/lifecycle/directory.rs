@@ -3,7 +3,7 @@
 //! That data may be an RDB or AOF file of Redis, or a node's directory under another path. Before a
 //! start, [`survey`] looks in and around the data directory. It decides whether the node loads the
 //! data, refuses to start, or starts without the data and warns. For the health rules, this file
-//! also remembers data that was not loaded, and finds an AOF that Redis has left.
+//! also remembers data that was not loaded.
 //!
 //! A temporary, *private* node loads the data (`--preload`) before the real one starts. A
 //! `PreloadMark` in the directory shows that such a load is unfinished.
@@ -20,7 +20,7 @@ use nodesync_commands::rdb::{Decoder, Item};
 use nodesync_raft::wal::{DataDir, PreloadMark};
 
 use crate::config::{Config, DATA_DIRS, PreloadPhase};
-use crate::process::dump_file::{RedisHead, is_own_dump, keep_as, originals};
+use crate::process::dump_file::{RedisHead, files_at, is_own_dump, keep_as, stale_aof};
 
 /// The file in the data directory that holds the path of the data which the node did not load.
 const UNLOADED: &str = "unloaded";
@@ -133,23 +133,6 @@ fn later_data(config: &Config, is_chosen: bool) -> Result<Option<PathBuf>, Strin
     ))
 }
 
-/// The server in whose place the node runs, as long as one of its RDB files is there.
-pub fn replaced_server(config: &Config) -> Option<RedisHead> {
-    let dump = config.dump_file()?;
-    let mut files = stale_aof(config).map(|aof| files_at(&aof)).unwrap_or_default();
-    files.extend(originals(&dump));
-    files.push(dump);
-    files.iter().filter_map(|path| RedisHead::read(path)).max_by_key(|head| head.saved_at)
-}
-
-/// The files in a directory, or else the path itself.
-fn files_at(path: &Path) -> Vec<PathBuf> {
-    match path.read_dir() {
-        Ok(files) => files.flatten().map(|file| file.path()).collect(),
-        Err(_) => vec![path.to_owned()],
-    }
-}
-
 fn check_source(config: &Config, source: &Path) -> Result<(), String> {
     let name = source.display();
     // The other members would not have these keys.
@@ -252,13 +235,4 @@ pub fn note_unloaded(config: &Config, path: &Path) {
 pub fn unloaded(config: &Config) -> Option<PathBuf> {
     let path = PathBuf::from(OsString::from_vec(fs::read(config.dir.join(UNLOADED)).ok()?));
     path.exists().then_some(path)
-}
-
-/// The AOF that Redis has left, as long as it exists: its directory, or before Redis 7 its one
-/// file.
-pub fn stale_aof(config: &Config) -> Option<PathBuf> {
-    // The directory may be a volume, which can only be emptied.
-    let file = config.further.given.files.aof.as_ref().filter(|file| file.exists())?;
-    let is_manifest = file.extension().is_some_and(|extension| extension == "manifest");
-    std::path::absolute(if is_manifest { file.parent()? } else { file }).ok()
 }

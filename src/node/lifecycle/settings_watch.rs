@@ -19,7 +19,7 @@ use nodesync_service::{Answer, Request};
 
 use super::{declared_users, differences, directory};
 use crate::config::{GivenSettings, password_variable};
-use crate::process::dump_file::is_own_dump;
+use crate::process::dump_file::{is_own_dump, stale_aof};
 use crate::state::shared::Shared;
 
 /// The time between two comparisons, and between two proposals. A repeated proposal changes
@@ -133,7 +133,7 @@ impl SettingsWatch {
         if let Some(path) = directory::unloaded(config) {
             add("unloaded_data", path.display().to_string());
         }
-        if let Some(path) = directory::stale_aof(config) {
+        if let Some(path) = stale_aof(config) {
             add("stale_aof", path.display().to_string());
         }
         if let Some(path) = config.dump_file()

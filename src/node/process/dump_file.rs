@@ -2,7 +2,7 @@
 //!
 //! Both programs use the same file name. So a node marks its own files, and gives an unmarked file
 //! a second name before replacing it. The head of Redis's file says which formats that server
-//! loads, and when it last ran.
+//! loads, and when it last ran. That file may also be a part of an AOF.
 
 use std::fs::{self, File};
 use std::io::{self, Read};
@@ -11,6 +11,8 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
 use nodesync_commands::rdb::{Decoder, Format, Item};
+
+use crate::config::Config;
 
 /// The name of the auxiliary field with which a node begins its RDB file.
 pub const MARK: &[u8] = b"nodesync-ver";
@@ -77,8 +79,34 @@ pub fn keep_original(path: &Path) -> io::Result<()> {
     Ok(())
 }
 
+/// The AOF that Redis has left, as long as it exists: its directory, or before Redis 7 its one
+/// file.
+pub fn stale_aof(config: &Config) -> Option<PathBuf> {
+    // The directory may be a volume, which can only be emptied.
+    let file = config.further.given.files.aof.as_ref().filter(|file| file.exists())?;
+    let is_manifest = file.extension().is_some_and(|extension| extension == "manifest");
+    std::path::absolute(if is_manifest { file.parent()? } else { file }).ok()
+}
+
+/// The server in whose place the node runs, as long as one of its RDB files is there.
+pub fn replaced_server(config: &Config) -> Option<RedisHead> {
+    let dump = config.dump_file()?;
+    let mut files = stale_aof(config).map(|aof| files_at(&aof)).unwrap_or_default();
+    files.extend(originals(&dump));
+    files.push(dump);
+    files.iter().filter_map(|path| RedisHead::read(path)).max_by_key(|head| head.saved_at)
+}
+
+/// The files in a directory, or else the path itself.
+pub fn files_at(path: &Path) -> Vec<PathBuf> {
+    match path.read_dir() {
+        Ok(files) => files.flatten().map(|file| file.path()).collect(),
+        Err(_) => vec![path.to_owned()],
+    }
+}
+
 /// The files that [`keep_original`] has kept.
-pub fn originals(path: &Path) -> impl Iterator<Item = PathBuf> {
+fn originals(path: &Path) -> impl Iterator<Item = PathBuf> {
     let path = fs::canonicalize(path).unwrap_or_else(|_| path.to_owned());
     (1..).map(move |number| second_name(&path, ORIGINAL, number)).take_while(|it| it.exists())
 }

@@ -15,9 +15,8 @@ use nodesync_service::{Answer, Request};
 
 use super::backup_writer::{self, stopping};
 use super::sync::RdbFile;
-use crate::lifecycle::directory::replaced_server;
 use crate::process::atomic_file::replace;
-use crate::process::dump_file::keep_original;
+use crate::process::dump_file::{keep_original, replaced_server};
 use crate::state::saves::{AfterSave, SaveStart};
 use crate::state::shared::Shared;
 
