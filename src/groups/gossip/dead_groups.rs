@@ -7,33 +7,49 @@
 //! agree, the asked node logs the report that the dead group would have sent after its `leave`. The
 //! removal then spreads like any other, and reaches the silent group too if it ever comes back.
 //!
-//! Like a restore, this relies on the operator: the silent group must not get slots meanwhile. The
-//! metadata group is never dispensable, because the others may lack its latest users.
+//! A list is also a promise, because the silent group may return before all groups have logged its
+//! removal. The node then moves no slots to that group, and prepares no transaction for it to
+//! decide, until it knows that no group has used the list. No log keeps the promise, so a restart
+//! forgets it. Like a restore, a removal therefore needs an operator who keeps the group stopped.
+//!
+//! The metadata group is never dispensable, because the others may lack its latest users.
 
 use std::time::Duration;
 
+use bytes::Bytes;
 use nodesync_base::clock::Now;
-use nodesync_base::types::groups::{GossipReport, GroupStep, Layout, Ownership};
+use nodesync_base::types::groups::{Action, GossipReport, GroupStep, Layout, Ownership};
 use nodesync_base::types::{GroupId, UnixTime};
-use nodesync_commands::GroupStepExt;
+use nodesync_commands::{Command, GroupStepExt};
 
 use crate::calls::{Context, GossipPurpose, Purpose};
+use crate::wire::message::Call;
 
 /// A group counts as dead after this silence. An election or a restart takes less.
 const SILENCE: Duration = Duration::from_secs(8);
 
-/// Another group's list counts for this long. Gossip renews it twice a second.
+/// Another group's list, or a ReadIndex, counts for this long. Both are renewed twice a second.
 const LIST_AGE_MAX: Duration = Duration::from_secs(3);
+
+/// A removal that rests on a list has this long to reach a log: the list's life, and as long again.
+const PROMISE: Duration = LIST_AGE_MAX.saturating_mul(2);
 
 /// The silent groups that this node's group does not need.
 pub(crate) fn dispensable(cx: &Context<'_>) -> Vec<GroupId> {
-    let (Some(layout), now) = (cx.hints.layout(), cx.node.now()) else { return Vec::new() };
+    // A follower or a standby may lag, and lack the entry that makes a group needed.
+    let is_fresh = |at: Now| cx.node.now().since(at) < LIST_AGE_MAX;
+    if cx.hints.dead_groups.read_index_at.is_some_and(is_fresh) { unneeded(cx) } else { Vec::new() }
+}
+
+/// The silent groups that nothing in this node's store depends on.
+fn unneeded(cx: &Context<'_>) -> Vec<GroupId> {
+    let (Some(layout), now) = (cx.node.store().layout(), cx.node.now()) else { return Vec::new() };
     let is_silent = |(group, since): &(&GroupId, &Now)| {
         now.since(**since) >= SILENCE
             && cx.hints.heard(**group).is_none_or(|(at, _)| now.since(*at) >= SILENCE)
     };
     let silent = cx.hints.dead_groups.listening_since.iter().filter(is_silent);
-    silent.map(|(group, _)| *group).filter(|group| !is_needed(cx, layout, *group)).collect()
+    silent.map(|(group, _)| *group).filter(|group| !is_needed(cx, &layout, *group)).collect()
 }
 
 /// True if this group may still depend on the log of `group`.
@@ -63,6 +79,7 @@ pub(crate) fn refresh(cx: &mut Context<'_>, layout: &Layout) {
     state.lists.retain(|_, (at, _)| now.since(*at) < LIST_AGE_MAX);
     let since = |group| (group, state.listening_since.get(&group).copied().unwrap_or(now));
     state.listening_since = others().filter(|_| may_judge).map(since).collect();
+    update_promises(cx, layout);
     let dead = dispensable(cx);
     let state = &mut cx.hints.dead_groups;
     let agrees = |other: GroupId| {
@@ -70,6 +87,62 @@ pub(crate) fn refresh(cx: &mut Context<'_>, layout: &Layout) {
     };
     let is_unanimous = others().filter(|other| !dead.contains(other)).all(agrees);
     state.removable = if is_unanimous { dead } else { Vec::new() };
+}
+
+/// Renews the promises about the groups that are still silent, and ends those that are used up.
+fn update_promises(cx: &mut Context<'_>, layout: &Layout) {
+    let now = cx.node.now();
+    let mut promises = std::mem::take(&mut cx.hints.dead_groups.promises);
+    // A call for this node's list brings the caller's description, so an unheard group has no list.
+    let may_have_list = |group: &GroupId| {
+        *group == layout.own
+            || cx.hints.heard(*group).is_some_and(|(at, _)| now.since(*at) < LIST_AGE_MAX)
+    };
+    for silent in unneeded(cx) {
+        let holders = layout.remaining().filter(may_have_list);
+        promises.entry(silent).or_default().extend(holders.map(|holder| (holder, now)));
+    }
+    // Time alone proves nothing about another group: a partition may hide the removal in its log.
+    let has_not_removed = |holder: GroupId, promised_at: Now| match cx.hints.heard(holder) {
+        Some((at, heard)) => {
+            at.since(promised_at) >= PROMISE && !layout.lacks_removals_of(&heard.report.layout)
+        }
+        // Only this node's own group and the removed groups are unheard.
+        None => now.since(promised_at) >= PROMISE,
+    };
+    promises.retain(|_, holders| {
+        holders.retain(|holder, promised_at| !has_not_removed(*holder, *promised_at));
+        !holders.is_empty()
+    });
+    cx.hints.dead_groups.promises = promises;
+}
+
+/// Begins a ReadIndex if a group seems dispensable. A healthy cluster makes no such call.
+pub(crate) fn ask_for_read_index(cx: &mut Context<'_>, layout: &Layout) {
+    if !unneeded(cx).is_empty() {
+        let call = Call::Read { commands: Bytes::new(), is_eventual: false };
+        let now = cx.node.now();
+        let purpose = Purpose::Gossip(GossipPurpose::ReadIndex(now));
+        cx.call(layout.own, call, purpose, now + LIST_AGE_MAX);
+    }
+}
+
+/// Takes the success of a ReadIndex.
+pub(crate) fn take_read_index(cx: &mut Context<'_>, began_at: Now) {
+    let state = &mut cx.hints.dead_groups;
+    state.read_index_at = state.read_index_at.max(Some(began_at));
+    if let Some(layout) = cx.node.store().layout() {
+        refresh(cx, &layout);
+    }
+}
+
+/// True if the command prepares a transaction whose decider may be about to be removed. The removal
+/// would abort the transaction here, even after the decider has acknowledged its commit.
+pub(crate) fn breaks_promise(cx: &Context<'_>, command: &Command<'_>) -> bool {
+    let Command::Group(group) = command else { return false };
+    let GroupStep::Transaction(step) = &*group.step else { return false };
+    let Action::Prepare { decider, .. } = &step.action else { return false };
+    cx.hints.dead_groups.may_be_removed(decider.group)
 }
 
 /// Proposes the removal that an operator has requested, if the group is still removable.
@@ -85,5 +158,7 @@ pub(crate) fn remove_requested(cx: &mut Context<'_>, layout: &Layout) {
     let metadata = cx.node.store().metadata().snapshot().encode_copy(cx.node.facts().level);
     let report = GossipReport { layout: left, applied: 0, group, metadata: Some(metadata) };
     let step = GroupStep::Learn(Box::new(report)).command();
-    cx.write(layout.own, step, Purpose::Gossip(GossipPurpose::Learn(number)), cx.deadline());
+    // A later copy of the write would outlive the promises.
+    let deadline = cx.node.now() + (PROMISE - LIST_AGE_MAX);
+    cx.write(layout.own, step, Purpose::Gossip(GossipPurpose::Learn(number)), deadline);
 }

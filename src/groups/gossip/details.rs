@@ -46,7 +46,9 @@ pub(crate) fn take_details(
         cx.hints.set_roster(group, roster);
     }
     cx.hints.set_move(group, details.move_progress);
-    cx.hints.dead_groups.take_list(cx.node.now(), group, details.dispensable.unwrap_or_default());
+    // A response that was held up on its way must not look fresh.
+    let asked_at = cx.node.now() - round_trip;
+    cx.hints.dead_groups.take_list(asked_at, group, details.dispensable.unwrap_or_default());
 }
 
 /// Records the details of this node's own group.

@@ -245,6 +245,7 @@ impl Gossip {
             self.report_at = now + INTERVAL;
             self.report_restored_empty(cx, layout.own);
             dead_groups::refresh(cx, &layout);
+            dead_groups::ask_for_read_index(cx, &layout);
             refresh_own_details(cx, &layout);
             forget_stale_details(cx, &layout);
         }
@@ -341,6 +342,11 @@ impl Gossip {
                     _ => None,
                 };
                 cx.hints.set_move(cx.hints.own(), progress);
+            }
+            GossipPurpose::ReadIndex(began_at) => {
+                if let Ok(Body::Outcomes(_)) = ended {
+                    dead_groups::take_read_index(cx, began_at);
+                }
             }
             GossipPurpose::Enter => self.admitted(cx, ended),
         }

@@ -12,8 +12,13 @@ use nodesync_base::types::GroupId;
 pub(crate) struct DeadGroups {
     /// The time since which this node could have heard each group.
     pub listening_since: BTreeMap<GroupId, Now>,
-    /// The latest list of dispensable groups from each group, and the time of its arrival.
+    /// The latest list of dispensable groups from each group, and the time of the call for it.
     pub lists: BTreeMap<GroupId, (Now, Vec<GroupId>)>,
+    /// The start of the latest ReadIndex that has succeeded. The store has all earlier entries.
+    pub read_index_at: Option<Now>,
+    /// For each silent group, the groups that may remove it on this node's word. Each has the
+    /// latest time at which it could have got that word.
+    pub promises: BTreeMap<GroupId, BTreeMap<GroupId, Now>>,
     /// The groups that were dispensable for all groups at the latest check.
     pub removable: Vec<GroupId>,
     /// The group that an operator has asked to remove. The router sets it while it reads the hints.
@@ -22,8 +27,13 @@ pub(crate) struct DeadGroups {
 
 impl DeadGroups {
     /// Records the groups that are dispensable for `sender`.
-    pub fn take_list(&mut self, now: Now, sender: GroupId, dispensable: Vec<GroupId>) {
-        self.lists.insert(sender, (now, dispensable));
+    pub fn take_list(&mut self, asked_at: Now, sender: GroupId, dispensable: Vec<GroupId>) {
+        self.lists.insert(sender, (asked_at, dispensable));
+    }
+
+    /// True if a removal of `group` may be under way, so that nothing new may depend on its log.
+    pub fn may_be_removed(&self, group: GroupId) -> bool {
+        self.promises.contains_key(&group)
     }
 
     /// Asks for the removal of a dead group. False if only the group itself can decide to leave.
