@@ -87,13 +87,15 @@ kinds! {
     WrongPeerSecret: "wrong_peer_secret", Degraded;
     /// A node refuses the certificates of the others, or they refuse its own.
     WrongCertificate: "wrong_certificate", Degraded;
+    /// A node serves clients without a password, while other nodes demand one.
+    PasswordMissing: "password_missing", Degraded;
     /// A node that a tool has asked belongs to another cluster.
     ForeignNode: "foreign_node", Degraded;
     /// A group without slots does not serve.
     EmptyGroupDown: "empty_group_down", Degraded;
     /// A node's group has left the cluster.
     Removed: "removed", Degraded;
-    /// A member with a new directory does not vote yet.
+    /// A new member, or one with a new directory, does not vote yet.
     Joining: "joining", Degraded;
     /// A member has not caught up since its start, or lags by over 5 s.
     CatchingUp: "catching_up", Degraded;

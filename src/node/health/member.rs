@@ -82,6 +82,7 @@ pub fn of_itself(report: &Report, may_catch_up: bool) -> Vec<Condition> {
         clock,
         certificate,
         password,
+        missing_password,
         archive,
         archive_gap,
         flush,
@@ -122,7 +123,8 @@ pub fn down(id: u32, predicate: &str) -> Condition {
 }
 
 fn replication(id: u32, report: &Report, may_catch_up: bool) -> Option<Condition> {
-    if report.is("raft_voter", "no") && !report.is_standby() {
+    // `raft_voter` is `yes` as soon as a learner has caught up, before the log gives it a vote.
+    if (report.is("raft_voter", "no") || report.is_learner()) && !report.is_standby() {
         let joining =
             |text: &str, remedy| Condition::at(id, Kind::Joining, text, remedy).about(text);
         let obstacle = report.text("raft_join_obstacle");
@@ -131,6 +133,9 @@ fn replication(id: u32, report: &Report, may_catch_up: bool) -> Option<Condition
                 joining(&format!("is no member yet: {obstacle}"), "mend that; it keeps asking")
             }
             "-" | "none" if may_catch_up => joining("is catching up, and does not vote yet", WAIT),
+            "-" | "none" if report.is_learner() => {
+                joining("is a learner, and does not vote yet", "give the group a majority first")
+            }
             "-" | "none" => {
                 joining("has lost its data, and does not vote", "give the group a majority first")
             }
@@ -520,6 +525,15 @@ fn password(id: u32, report: &Report) -> Option<Condition> {
         // withdrawn password that is still in some node's file.
         let remedy = "run `CONFIG SET requirepass PASSWORD` with the present password";
         Condition::at(id, Kind::PasswordWaived, text, remedy)
+    })
+}
+
+fn missing_password(id: u32, report: &Report) -> Option<Condition> {
+    report.is_password_missing().then(|| {
+        let text = "serves clients without a password, while other nodes demand one";
+        let remedy = "restart it with their --requirepass-file. If you are removing the password, \
+                      restart the others without it";
+        Condition::at(id, Kind::PasswordMissing, text, remedy)
     })
 }
 

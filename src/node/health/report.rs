@@ -4,6 +4,7 @@
 
 use std::collections::BTreeMap;
 
+use nodesync_base::types::MemberRole;
 use nodesync_base::types::groups::SlotSet;
 
 use super::group_report::{GroupReport, slots};
@@ -121,6 +122,31 @@ impl Report {
     /// True if the node is a standby that has caught up.
     pub fn is_standby(&self) -> bool {
         self.is("raft_role", "standby")
+    }
+
+    /// A member's role in this node's log, as MEMBER LIST shows it. `None` if the log lacks that
+    /// member, or if the node runs an older release.
+    pub fn role_of(&self, id: u32) -> Option<MemberRole> {
+        use MemberRole::{Draining, Learner, Standby, Voter};
+        let (_, name) = parts(self.text("raft_members")).find(|(it, _)| it.parse() == Ok(id))?;
+        [Learner, Voter, Draining, Standby].into_iter().find(|role| role.as_str() == name)
+    }
+
+    /// True if the node's log lists the node itself as a learner.
+    pub fn is_learner(&self) -> bool {
+        self.id().and_then(|id| self.role_of(id)) == Some(MemberRole::Learner)
+    }
+
+    /// True if the node serves clients without a password, while other nodes demand one.
+    pub fn is_password_missing(&self) -> bool {
+        self.is("password_missing", "yes")
+    }
+
+    /// Records that a tool has found this state. A node cannot see it if it runs an older release,
+    /// or if only other groups have the password.
+    #[doc(hidden)] // For the program and its tools.
+    pub fn note_missing_password(&mut self) {
+        self.fields.insert("password_missing".into(), "yes".into());
     }
 
     /// True if the node has never been a member of a founded cluster.

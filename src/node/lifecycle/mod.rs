@@ -10,6 +10,7 @@
 //! | `directory` | decides what to do about data that is not the node's own |
 //! | `settings_watch` | the thread that declares settings to the cluster, and watches their files |
 //! | `differences` | compares running values with the files, and with the other members |
+//! | `missing_password` | warns if the node serves everybody, because it has lost its password |
 //! | `join` | asks a member of the cluster to add this empty node |
 //! | `maintenance` | tells clients to connect to another node |
 
@@ -19,6 +20,7 @@ mod differences;
 pub mod directory;
 mod join;
 pub mod maintenance;
+mod missing_password;
 pub mod recovery;
 mod settings_watch;
 pub mod soundness;

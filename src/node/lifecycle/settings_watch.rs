@@ -17,6 +17,7 @@ use nodesync_client::tls::{Stamp, stamp};
 use nodesync_commands::Command;
 use nodesync_service::{Answer, Request};
 
+use super::missing_password::PasswordWatch;
 use super::{declared_users, differences, directory};
 use crate::config::{GivenSettings, password_variable};
 use crate::process::dump_file::{is_own_dump, stale_aof};
@@ -38,6 +39,7 @@ pub fn run(shared: &Shared, users: Option<AclFile>) {
     let (mut watch, mut looked_at) = (SettingsWatch::new(shared), None::<Instant>);
     loop {
         let is_current = shared.is_current();
+        watch.password.recall(shared);
         // Declare all due settings at once, without an interval between them.
         while is_current && declare(shared) {}
         if is_current || looked_at.is_none_or(|at| at.elapsed() >= INTERVAL) {
@@ -80,6 +82,7 @@ struct SettingsWatch {
     /// The environment variable from which another Redis image would take a password.
     password_variable: Option<&'static str>,
     has_warned_of_password: bool,
+    password: PasswordWatch,
     /// True once the cluster has judged the settings with which this node has started.
     is_start_judged: bool,
 }
@@ -96,6 +99,7 @@ impl SettingsWatch {
             users: None,
             password_variable: password_variable(),
             has_warned_of_password: false,
+            password: PasswordWatch::default(),
             is_start_judged: false,
         }
     }
@@ -106,6 +110,11 @@ impl SettingsWatch {
         self.follow_edits();
         let mut differing = differences::from_files(shared, &self.written);
         differing.extend(shared.credentials.differences());
+        let is_password_missing = self.password.check(shared);
+        if is_password_missing {
+            // `password_missing` reports the same lost setting, with its worse effect.
+            differing.remove("no-password");
+        }
         if is_current {
             let file = config.users.aclfile.as_deref().and_then(stamp);
             let key = Some((shared.store.users().revision(), file));
@@ -124,6 +133,9 @@ impl SettingsWatch {
             fields.extend(found.into_iter().map(field));
         }
         let mut add = |name: &str, value: String| fields.push((name.into(), value));
+        if is_password_missing {
+            add("password_missing", "yes".into());
+        }
         if self.has_mistake {
             add("config_file_valid", "no".into());
         }

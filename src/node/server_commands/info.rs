@@ -707,6 +707,9 @@ fn raft(shared: &Shared, status: &Status, out: &mut String) {
         "raft_voter",
         yes_or_no(!matches!(status.role, RoleName::Joining | RoleName::Standby)),
     );
+    let members = shared.core.members();
+    let roles = members.iter().map(|member| format!("{}={}", member.id, member.role.as_str()));
+    line(out, "raft_members", Vec::from_iter(roles).join(","));
     line(out, "raft_maintenance", yes_or_no(status.is_in_maintenance));
     if status.role == RoleName::Standby || status.is_outgrown {
         line(out, "raft_standby_outgrown", yes_or_no(status.is_outgrown));

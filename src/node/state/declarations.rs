@@ -27,12 +27,19 @@ pub const QUOTA: &str = "maxmemory-quota";
 /// The name of the public keys among the settings.
 pub const ENCRYPT_TO: &str = "encrypt-to";
 
+/// The name of the clients' password among the settings.
+pub const PASSWORD: &str = "requirepass";
+
 /// The settings that a node announces to its peers: those in which all members must agree, whether
-/// it has an eviction policy, and its encryption keys. A setting that is not given has an empty
-/// value.
+/// it has an eviction policy and a password, and its encryption keys. A setting that is not given
+/// has an empty value.
 pub fn announced(config: &Config) -> Vec<(&'static str, String)> {
-    let policy = if config.eviction_policy.is_some() { "given" } else { "" };
-    let own = [(POLICY, policy.into()), (ENCRYPT_TO, config.encrypt_to().unwrap_or_default())];
+    let presence = |is_given| String::from(if is_given { "given" } else { "" });
+    let own = [
+        (POLICY, presence(config.eviction_policy.is_some())),
+        (PASSWORD, presence(config.password.is_some())),
+        (ENCRYPT_TO, config.encrypt_to().unwrap_or_default()),
+    ];
     config.uniform().into_iter().chain(own).collect()
 }
 

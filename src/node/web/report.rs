@@ -191,6 +191,7 @@ pub fn view(shared: &Shared, request: &Request) -> Value {
     view["redis_replicas"] =
         ReplicaReport::all_of(&report).iter().map(ReplicaReport::json).collect();
     view["kept_replica"] = KeptReplica::of(&report).map(|kept| kept.json()).into();
+    view["voters"] = shared.core.members().voter_ids().map(|id| id.0).collect();
     view["peers"] = peers(shared, &status);
     view["groups"] = groups(shared).into_iter().map(group).collect();
     view

@@ -16,14 +16,14 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use clap::Subcommand;
-use nodesync_client::{Connection, Options, Reply};
+use nodesync_client::{Options, Reply};
 use nodesync_node::config::{AccessArgs, CallError};
 use nodesync_node::health::GroupReport;
 use rustix::process::Signal;
 
 use crate::tools::exit::{IO, ToolError, USAGE, VIOLATION};
 use crate::tools::shell_word::in_quotes;
-use crate::tools::status::{ClusterView, ask};
+use crate::tools::status::{ClusterView, ask, connect};
 use crate::tools::table::{Column, table};
 use crate::tools::up::DEFAULT_DIR;
 use local::{LocalNode, Process, clusters_to_try};
@@ -278,17 +278,29 @@ fn cut(chosen: &[(&LocalNode, Process)], options: &Options) -> Result<String, To
     Ok(said)
 }
 
+/// Heals the links of each node that admits this tool. A node that was cut off may have missed a
+/// change of the password, so one refusal must not keep the tool from the other nodes.
 fn heal(nodes: &[&LocalNode], options: &Options) -> Result<String, ToolError> {
-    nodes.iter().try_for_each(|node| ask_node(node, &["HEAL"], options))?;
-    let ids: Vec<String> = nodes.iter().map(|node| node.id.to_string()).collect();
-    Ok(format!("healed the links of {}\n", ids.join(", ")))
+    let (mut healed, mut failure) = (Vec::new(), None);
+    for node in nodes {
+        match ask_node(node, &["HEAL"], options) {
+            Ok(()) => healed.push(node.id.to_string()),
+            Err(error) => failure = failure.or(Some(error)),
+        }
+    }
+    let said = format!("healed the links of {}\n", healed.join(", "));
+    let Some(failure) = failure else { return Ok(said) };
+    if !healed.is_empty() {
+        print!("{said}");
+    }
+    Err(failure)
 }
 
 /// Sends `DEBUG LINK` to a node.
 fn ask_node(node: &LocalNode, words: &[&str], options: &Options) -> Result<(), ToolError> {
     let LocalNode { id, port, .. } = node;
     let failed = |error| (IO, format!("node {id}: {}", CallError::from(error)));
-    let mut client = Connection::connect(&format!("127.0.0.1:{port}"), options).map_err(failed)?;
+    let mut client = connect(&format!("127.0.0.1:{port}"), options).map_err(failed)?.value;
     let words: Vec<&str> = ["DEBUG", "LINK"].iter().chain(words).copied().collect();
     match client.call(&words).map_err(failed)? {
         Reply::Error(text) => Err((VIOLATION, format!("node {id}: {}", CallError::reply(&text)))),

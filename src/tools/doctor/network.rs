@@ -2,11 +2,11 @@
 
 use std::time::{Duration, Instant, SystemTime};
 
-use nodesync_client::{Connection, Error, Options, Reply};
+use nodesync_client::{Error, Options, Reply};
 use nodesync_node::config::CallError;
 use nodesync_node::health::Report;
 
-use crate::tools::status::Answer;
+use crate::tools::status::{Answer, connect};
 
 /// The questions to each member. The quickest answer tells most about its clock.
 const PINGS: usize = 100;
@@ -43,7 +43,7 @@ pub fn visit(answers: Vec<Answer>, options: &Options) -> Vec<Visit> {
 }
 
 fn measure(address: &str, options: &Options) -> Result<Network, Error> {
-    let mut node = Connection::connect(address, options)?;
+    let mut node = connect(address, options)?.value;
     let mut round_trips = Vec::new();
     let mut clock_offset = (Duration::ZERO, Duration::MAX);
     for _ in 0..PINGS {

@@ -5,6 +5,7 @@ use std::sync::mpsc::{self, Sender};
 use std::thread;
 use std::time::{Duration, Instant};
 
+use nodesync_base::types::error_replies::AUTH_WITHOUT_PASSWORD;
 use nodesync_client::{Connection, Error, Options, Reply};
 use nodesync_node::config::{CallError, Denial};
 use nodesync_node::health::{Report, SECTIONS};
@@ -20,6 +21,26 @@ const ROUND_TRIPS: u32 = 5;
 
 /// The address of a node, and its report or the reason why there is none.
 pub type Answer = (String, Result<Report, CallError>);
+
+/// A connection, or what a node has answered on it.
+pub struct Admitted<T> {
+    /// The connection or the answer.
+    pub value: T,
+    /// True if the node has refused the tool's password, because it needs none.
+    is_open: bool,
+}
+
+/// Connects to a node of a cluster. If the node has no password, it connects without the one in
+/// `options`: the other nodes may need that password nonetheless.
+pub fn connect(address: &str, options: &Options) -> Result<Admitted<Connection>, Error> {
+    match Connection::connect(address, options) {
+        Err(error) if Denial::of(&error) == Some(Denial::PasswordUnexpected) => {
+            let options = Options { password: None, ..options.clone() };
+            Ok(Admitted { value: Connection::connect(address, &options)?, is_open: true })
+        }
+        connected => Ok(Admitted { value: connected?, is_open: false }),
+    }
+}
 
 /// Asks the nodes at these addresses, and the other members of their group, for their state and for
 /// `more` sections of INFO.
@@ -62,7 +83,7 @@ fn ask_named(
     let deadline = began + DISTANT_ANSWER_MAX;
     let (sender, receiver) = mpsc::channel();
     let mut answers: Vec<Answer> = Vec::new();
-    let mut ids = BTreeSet::new();
+    let (mut ids, mut open) = (BTreeSet::new(), Vec::new());
     for address in addresses {
         send(address, options, &question, deadline, &sender, &mut answers);
     }
@@ -71,7 +92,8 @@ fn ask_named(
         let left = timeout.saturating_sub(began.elapsed());
         let Ok((at, answer)) = receiver.recv_timeout(left) else { break };
         missing -= 1;
-        if let Ok(report) = &answer {
+        if let Ok(Admitted { value: report, is_open }) = &answer {
+            open.extend(is_open.then_some(at));
             timeout = timeout.max(answer_time(report));
             ids.extend(report.id().map(|id| (report.group(), id)));
             for (id, address) in named(report) {
@@ -82,9 +104,33 @@ fn ask_named(
                 }
             }
         }
-        answers[at].1 = answer;
+        answers[at].1 = answer.map(|admitted| admitted.value);
     }
+    judge_open_nodes(&mut answers, &open, addresses.len());
     answers
+}
+
+/// Decides whether the nodes that have no password, or the tool, are at fault. `open` has the
+/// positions of their answers. The first `named_by_user` answers are of the tool's own addresses.
+fn judge_open_nodes(answers: &mut Vec<Answer>, open: &[usize], named_by_user: usize) {
+    if open.is_empty() {
+        return;
+    }
+    let shows_password = |(at, (_, answer)): (usize, &Answer)| match answer {
+        Ok(report) => !open.contains(&at) || report.is_password_missing(),
+        Err(error) => error.denial == Some(Denial::WrongPassword),
+    };
+    let has_password = answers.iter().enumerate().any(shows_password);
+    for at in open {
+        match &mut answers[*at].1 {
+            Ok(report) if has_password => report.note_missing_password(),
+            answer => *answer = Err(CallError::reply(AUTH_WITHOUT_PASSWORD)),
+        }
+    }
+    // No node has a password, so the tool's is a mistake, which the named nodes show well enough.
+    if !has_password {
+        answers.truncate(named_by_user);
+    }
 }
 
 /// The time within which the members that this node hears should have answered.
@@ -100,7 +146,7 @@ fn send(
     options: &Options,
     question: &[&'static str],
     deadline: Instant,
-    sender: &Sender<(usize, Result<Report, CallError>)>,
+    sender: &Sender<(usize, Result<Admitted<Report>, CallError>)>,
     answers: &mut Vec<Answer>,
 ) {
     let at = answers.len();
@@ -115,17 +161,23 @@ fn send(
     });
 }
 
-fn report(address: &str, options: &Options, question: &[&str]) -> Result<Report, CallError> {
-    let reply = Connection::connect(address, options).and_then(|mut client| client.call(question));
-    let reply = reply.map_err(|error| CallError {
+fn report(
+    address: &str,
+    options: &Options,
+    question: &[&str],
+) -> Result<Admitted<Report>, CallError> {
+    let failed = |error: Error| CallError {
         denial: Denial::of(&error),
         text: match error {
             Error::NotSent(error) | Error::Lost(error) => error.to_string(),
             Error::Refused(text) => text,
         },
-    });
-    match reply? {
-        Reply::Bulk(text) => Ok(Report::parse(&String::from_utf8_lossy(&text))),
+    };
+    let Admitted { value: mut client, is_open } = connect(address, options).map_err(failed)?;
+    match client.call(question).map_err(failed)? {
+        Reply::Bulk(text) => {
+            Ok(Admitted { value: Report::parse(&String::from_utf8_lossy(&text)), is_open })
+        }
         Reply::Error(text) => Err(CallError::reply(&text)),
         _ => Err(CallError::other("not a NodeSync node")),
     }

@@ -26,7 +26,7 @@ use crate::tools::table::terminal_width;
 pub use all_groups::without_foreign_nodes;
 #[cfg(feature = "tools")]
 pub use ask::ping;
-pub use ask::{Answer, ask, ask_all_groups};
+pub use ask::{Answer, ask, ask_all_groups, connect};
 pub use groups::{group_table, ranges, speed};
 pub use page::member_table;
 pub use view::{ClusterView, Health, Member};

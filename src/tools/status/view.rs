@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use nodesync_base::types::MemberRole;
 use nodesync_node::config::CallError;
 use nodesync_node::health::{
     self, Condition, ConditionKind, GroupReport, KeptReplica, ReplicaReport, Report, Severity,
@@ -70,8 +71,10 @@ pub struct Member {
     pub address: String,
     /// Its own answer.
     pub report: Option<Report>,
-    /// True if it may vote.
+    /// True if the log gives it a vote.
     pub is_voter: bool,
+    /// True if the log lists it as a learner.
+    pub is_learner: bool,
     /// True if it is a standby.
     pub is_standby: bool,
     /// Its availability zone.
@@ -126,11 +129,12 @@ impl ClusterView {
                 conditions.push(foreign_node(address, report, FOREIGN_NODE_REMEDY));
             }
         }
-        let members: Vec<Member> = members.into_values().collect();
+        let mut members: Vec<Member> = members.into_values().collect();
+        take_roles_from_log(&mut members);
         let (leader, has_quorum) = leadership(&members);
         let can_elect = leader.is_some() || has_electorate(&members);
         // Without an electorate the nodes report no quorum, although a majority may run.
-        let voters = members.iter().filter(|member| !member.is_standby);
+        let voters = members.iter().filter(|member| member.counts_for_majority());
         let runs = voters.clone().filter(|member| member.report.is_some()).count();
         let lacks_directories = !can_elect && (has_quorum || 2 * runs > voters.count());
         let is_new = members.iter().filter_map(|it| it.report.as_ref()).all(Report::is_new);
@@ -263,7 +267,7 @@ fn has_electorate(members: &[Member]) -> bool {
     let joins = |member: &&Member| {
         member.report.as_ref().is_some_and(|report| report.text("raft_role") == "joining")
     };
-    let voters = members.iter().filter(|member| !member.is_standby);
+    let voters = members.iter().filter(|member| member.counts_for_majority());
     2 * voters.clone().filter(joins).count() < voters.count()
 }
 
@@ -321,6 +325,22 @@ fn add(members: &mut BTreeMap<u32, Member>, address: &str, report: &Report) {
     }
 }
 
+/// Gives the members their roles in the most advanced log. The roles from [`add`] stay only with
+/// older releases: they come from heartbeats, so they miss a voter that no running node has heard,
+/// and take a learner that has caught up for a voter.
+fn take_roles_from_log(members: &mut [Member]) {
+    let reports = members.iter().filter_map(|member| member.report.as_ref());
+    let listing = reports.filter(|report| members.iter().any(|it| report.role_of(it.id).is_some()));
+    let progress = |it: &&Report| (it.number("raft_applied_index"), it.number("raft_last_index"));
+    let Some(report) = listing.max_by_key(progress).cloned() else { return };
+    for member in members {
+        let role = report.role_of(member.id);
+        member.is_voter = role == Some(MemberRole::Voter);
+        member.is_learner = role == Some(MemberRole::Learner);
+        member.is_standby = role.map_or(member.is_standby, MemberRole::is_demoted);
+    }
+}
+
 impl Member {
     /// A member of which only id and address are known.
     pub(super) fn new(id: u32, address: &str) -> Member {
@@ -330,6 +350,7 @@ impl Member {
             address: address.into(),
             report: None,
             is_voter: false,
+            is_learner: false,
             is_standby: false,
             zone: None,
             is_heard: false,
@@ -338,7 +359,13 @@ impl Member {
         }
     }
 
-    /// Whether it may vote; `None` if no member of its group has answered.
+    /// True for a voter, also while it has lost its data. `is_voter` misses such a voter of an
+    /// older release.
+    fn counts_for_majority(&self) -> bool {
+        !self.is_standby && !self.is_learner
+    }
+
+    /// Whether it has a vote; `None` if no member of its group has answered.
     pub fn vote(&self) -> Option<bool> {
         (self.report.is_some() || self.heard_ms.is_some()).then_some(self.is_voter)
     }
@@ -447,6 +474,18 @@ last contact
         let silent = r#""answers": false, "heard": false, "voter": true, "role": null"#;
         assert!(json.contains(silent), "{json}");
         assert!(json.contains(r#""lag_entries": 20, "lag_ms": null"#), "{json}");
+    }
+
+    #[test]
+    fn the_log_decides_who_votes() {
+        // Node 1 has caught up as a learner, and has not heard the voters since its restart.
+        let fields = "raft_quorum_alive:no\nraft_leader_id:none\n\
+                      raft_members:1=learner,2=voter,3=voter\n\
+                      raft_node2:addr=h:2,voter=no\nraft_node3:addr=h:3,voter=no\n";
+        let view = ClusterView::new(&[answer(1, fields), silent(2), silent(3)]);
+        let votes = Vec::from_iter(view.members.iter().map(Member::vote));
+        assert_eq!(votes, [Some(false), Some(true), Some(true)]);
+        assert!(view.concerns().iter().any(|it| it.starts_with("1 is a learner")), "{view:?}");
     }
 
     #[test]

@@ -18,10 +18,13 @@ use std::{env, fs};
 
 use clap::value_parser;
 use crossbeam_channel::Receiver;
+use nodesync_client::{Connection, Options, Reply};
+use nodesync_node::health::Report;
 use nodesync_raft::wal::DataDir;
 
 use crate::stdio::print;
 use crate::tools::exit::{IO, ToolError, VIOLATION};
+use crate::tools::running_nodes::nodes_in;
 use crate::tools::shell_word::in_quotes;
 use nodes::Nodes;
 
@@ -246,8 +249,8 @@ fn wait_until_ready(
     Ok(true)
 }
 
-/// True if a node follows the highest node of its group, and has the latest data. That leader may
-/// be one that has joined by hand.
+/// True if a node follows the highest node of its group, is no learner, and has the latest data.
+/// That leader may be one that has joined by hand.
 fn is_ready(port: u16, highest: u16) -> bool {
     let Ok(answer) = ask(port, "LEADER") else { return false };
     // Such a node tells its state only to clients with a password or with TLS. Its probe needs no
@@ -259,6 +262,16 @@ fn is_ready(port: u16, highest: u16) -> bool {
     let leader = answer.strip_prefix("LEADER ").and_then(|id| id.parse::<u32>().ok());
     leader.is_some_and(|leader| leader >= u32::from(highest))
         && ask(port, "GET hello").is_ok_and(|answer| !answer.starts_with("FAIL:"))
+        && !is_learner(port)
+}
+
+/// True if a new member still waits for its vote. It serves clients before that.
+fn is_learner(port: u16) -> bool {
+    let options = Options { timeout: ANSWER_MAX, ..Options::default() };
+    let info = Connection::connect(&format!("127.0.0.1:{port}"), &options)
+        .and_then(|mut client| client.call(&["INFO", "server", "raft"]));
+    let Ok(Reply::Bulk(info)) = info else { return false };
+    Report::parse(&String::from_utf8_lossy(&info)).is_learner()
 }
 
 /// Sends a node a line, and returns the first line of its answer.
@@ -291,12 +304,16 @@ fn welcome(args: &UpArgs, nodes: &Nodes<'_>) -> String {
         let dir = std::path::absolute(&args.dir).unwrap_or_else(|_| args.dir.clone());
         format!(" --dir {}", in_quotes(&dir.to_string_lossy()))
     };
+    // Beside another cluster in the same directory, `leader` would be ambiguous.
+    let running = nodes_in(&args.dir, &args.ports_in_dir());
+    let is_alone = running.iter().all(|(port, _)| args.ports().contains(port));
+    let victim = if is_alone { "leader".into() } else { leader.to_string() };
     // Fewer than three nodes have no majority without their leader.
     let failover = match count {
         ..3 => String::new(),
         _ => format!(
             "
-  nodesync cluster kill leader{dir_flag}      # process {process}; the others go on
+  nodesync cluster kill {victim}{dir_flag}      # process {process}; the others go on
   nodesync cli --node {base} get hello"
         ),
     };

@@ -101,6 +101,21 @@ fn a_fact_takes_one_line_however_many_members_report_it() {
 }
 
 #[test]
+fn voters_that_no_running_node_has_heard_are_shown_as_voters() {
+    let _shared = shared();
+    let mut cluster = Cluster::start(3, &[]);
+    let ports = [0, 1, 2].map(|at| cluster.nodes[at].port);
+    cluster.nodes.iter_mut().for_each(|node| node.kill());
+    cluster.nodes[0].start();
+    let page = page(ports[0], 1);
+    for port in ports {
+        assert_eq!(row(&page, port).split_whitespace().nth(3), Some("yes"), "{page}");
+    }
+    let voters = format!("\"voters\":[{},{},{}]", ports[0], ports[1], ports[2]);
+    assert!(get(ports[0], "/api/status", "").1.contains(&voters));
+}
+
+#[test]
 fn a_new_cluster_is_not_told_about_recover() {
     let _shared = shared();
     let mut cluster = Cluster::new(3, &[]);

@@ -157,6 +157,19 @@ fn a_node_is_cut_off_by_name_and_comes_back() {
     assert_eq!((code, said.lines().count()), (Some(0), 1));
     assert_eq!(act("cut 1").0, Some(2));
 
+    // A node that is cut off misses a new password.
+    assert_eq!(act("heal").0, Some(0));
+    assert_eq!(act(&format!("cut {}", ports[1])).0, Some(0));
+    let mut admin = cluster.nodes[2].resp();
+    eventually("the others get a password", SOON, || {
+        ask(&mut admin, "CONFIG SET requirepass secret").is_ok().then_some(())
+    });
+    let (code, said, errors) = act("--requirepass secret heal");
+    assert!(code == Some(0) && said.contains(&ports[1].to_string()), "{said}{errors}");
+    eventually("the healed node has the password", SOON, || {
+        ask(&mut cluster.nodes[1].resp(), "PING").error()?.starts_with("NOAUTH").then_some(())
+    });
+
     let other = Cluster::start(1, &[]);
     let reply = other.nodes[0].resp().call(&["DEBUG", "LINK", "CUT"]).expect("it answers");
     assert!(reply.error().is_some_and(|text| text.contains("--lab")), "{reply:?}");

@@ -283,6 +283,19 @@ fn flags_that_do_not_fit_the_directory_are_named() {
 }
 
 #[test]
+fn a_grown_cluster_is_ready_only_once_all_nodes_vote() {
+    let _shared = shared();
+    let mut place = Place { ports: Port::take_row(5), ..Place::new() };
+    assert!(place.ready().end(Signal::INT).success(), "{}", place.said());
+    place.flags = &["--nodes", "5"];
+    let _script = place.ready();
+    for port in &place.ports {
+        let roles = Resp::connect(port.number).unwrap().info("raft_members");
+        assert!(roles.contains(&format!("{}=voter", port.number)), "{roles}");
+    }
+}
+
+#[test]
 fn clean_deletes_nothing_before_all_is_checked() {
     let _shared = shared();
     let place = Place { flags: &["--nodes", "1"], ..Place::new() };
@@ -309,13 +322,14 @@ fn clean_deletes_nothing_before_all_is_checked() {
 #[test]
 fn two_clusters_in_one_directory_stop_separately() {
     let _shared = shared();
-    let (place, other) = (Place { flags: &["--nodes", "1"], ..Place::new() }, Port::take_row(2));
+    let (place, other) = (Place { flags: &["--nodes", "1"], ..Place::new() }, Port::take_row(3));
     let (mut first, dir) = (place.ready(), place.path("nodesync-data"));
-    let mut up =
-        command(&format!("up --nodes 2 --port {} --dir {}", other[0].number, dir.display()));
+    let mut up = command(&format!("up --port {} --dir {}", other[0].number, dir.display()));
     let _second = Running(up.stdout(File::create(place.path("second")).unwrap()).spawn().unwrap());
     let said = || fs::read_to_string(place.path("second")).unwrap();
-    eventually("the second is ready", SOON, || said().contains("Ready: ").then_some(()));
+    eventually("the second is ready", SOON, || said().contains("Ctrl-C").then_some(()));
+    // `leader` would be ambiguous here.
+    assert!(said().contains(&format!("cluster kill {} ", other[2].number)), "{}", said());
     for verb in ["kill", "start"] {
         let (code, _, said) =
             run(&format!("cluster --dir {} {verb} {}", dir.display(), other[0].number));

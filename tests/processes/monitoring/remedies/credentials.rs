@@ -7,7 +7,9 @@ use std::time::SystemTime;
 use nodesync::types::{Date, date};
 
 use super::Kind;
-use super::raised::{Ended, Raised, cluster, restart, restart_with, say, started, write_kept};
+use super::raised::{
+    Ended, Raised, cluster, flags_for, restart, restart_with, say, started, write_kept,
+};
 use crate::cluster::preload::{control_clock, shift_clock};
 use crate::common::client::{Resp, ask};
 use crate::common::cluster::{Cluster, Node};
@@ -96,14 +98,44 @@ pub fn write_the_present_password(kind: Kind) -> Option<Ended> {
     raised.ends(&cluster.nodes[0])
 }
 
+/// Three nodes with a password, of which the first has restarted without it.
+fn with_open_node(kind: Kind, advice: &str) -> (Cluster, Raised) {
+    let mut cluster = Cluster::new(3, &[]);
+    cluster.nodes.iter_mut().for_each(|node| node.password = Some("secret".into()));
+    let mut cluster = started(cluster);
+    cluster.nodes[0].password = None;
+    restart(&mut cluster.nodes[0]);
+    let raised = Raised::at(&cluster.nodes[1], kind, advice);
+    (cluster, raised)
+}
+
+pub fn restart_it_with_the_password(kind: Kind) -> Option<Ended> {
+    let (mut cluster, raised) = with_open_node(kind, "restart it with their --requirepass-file");
+    cluster.nodes[0].password = Some("secret".into());
+    restart(&mut cluster.nodes[0]);
+    raised.ends(&cluster.nodes[0])
+}
+
+pub fn restart_the_others_without_the_password(kind: Kind) -> Option<Ended> {
+    let (mut cluster, raised) = with_open_node(kind, "restart the others without it");
+    for node in &mut cluster.nodes[1..] {
+        node.password = None;
+        restart(node);
+    }
+    raised.ends(&cluster.nodes[0])
+}
+
 pub fn give_it_the_lost_password(kind: Kind) -> Option<Ended> {
     let mut cluster = Cluster::new(3, &[]);
     cluster.nodes.iter_mut().for_each(|node| node.password = Some("secret".into()));
     let mut cluster = started(cluster);
     let node = &mut cluster.nodes[0];
-    let password = node.password.take();
+    // With the password in the log, the node stays closed without its setting.
+    say(node, "CONFIG SET requirepass secret");
+    let (asking, password) = (flags_for(node), node.password.take());
     restart(node);
-    let raised = Raised::at(node, kind, "give it the password of the others again");
+    let advice = "give it the password of the others again";
+    let raised = Raised::with_flags(&asking, kind, advice, || ());
     node.password = password;
     restart(node);
     raised.ends(node)

@@ -86,6 +86,8 @@ walk! {
     CertificateExpired: credentials::replace_the_certificate;
     NoLeader: leaders::mend_the_disks_that_stall_the_election;
     MemberDown: members::start_the_member;
+    PasswordMissing: credentials::restart_it_with_the_password,
+        credentials::restart_the_others_without_the_password;
     WrongPeerSecret: credentials::give_it_the_secret_of_the_others,
         credentials::restart_it_without_the_secret_file;
     WrongCertificate: credentials::give_it_a_certificate_of_their_authority;

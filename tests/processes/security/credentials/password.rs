@@ -177,4 +177,51 @@ fn an_edited_password_ends_when_all_files_lack_it() {
     eventually("the node serves everybody", SOON, || {
         Resp::connect(node.port).ok()?.call(&["SET", "k", "v"]).ok()?.is_ok().then_some(())
     });
+    eventually("the node warns", SOON, || node.log().find(OPEN_WARNING));
+}
+
+const OPEN_WARNING: &str = "serves all clients without a password";
+
+#[test]
+fn a_node_that_has_lost_its_password_says_so_and_the_tools_name_it() {
+    let _shared = shared();
+    let mut cluster = started(3, "secret");
+    let [open, closed] = [0, 1].map(|at| cluster.nodes[at].port);
+    cluster.nodes[0].password = None;
+    restart(&mut cluster.nodes[0]);
+    eventually("the node warns", SOON, || cluster.nodes[0].log().find(OPEN_WARNING));
+    let cause = format!("{open} serves clients without a password, while other nodes demand one");
+    await_status(&cluster.nodes[0], "the node itself reports it", |page| page.contains(&cause));
+    let doctor = format!("doctor --dir {}", cluster.scratch.path().display());
+    for (tool, port) in [("status", open), ("status", closed), (&doctor, closed)] {
+        eventually(tool, SOON, || {
+            let (code, page, _) = run(&format!("{tool} --node {port} --requirepass secret"));
+            assert!(!page.contains("omit --requirepass-file"), "{page}");
+            (code == Some(3) && page.contains(&cause)).then_some(())
+        });
+    }
+
+    // A member that has never had the password learns of it from the others.
+    let node = &mut cluster.nodes[0];
+    node.stop();
+    fs::remove_dir_all(&node.dir).unwrap();
+    node.start();
+    eventually("the new node warns", SOON, || node.log().find("although other members have one"));
+}
+
+#[test]
+fn a_whole_cluster_without_its_password_warns_unless_it_was_opened_on_purpose() {
+    let _shared = shared();
+    let mut cluster = started(1, "secret");
+    let node = &mut cluster.nodes[0];
+    node.password = None;
+    restart(node);
+    eventually("the node warns", SOON, || node.log().find(OPEN_WARNING));
+    node.wait_until_ready();
+    assert!(node.resp().call(&["ACL", "SETUSER", "default", "nopass"]).unwrap().is_ok());
+    let logged = node.log().len();
+    restart(node);
+    node.wait_until_ready();
+    await_sound(node);
+    assert!(!node.log()[logged..].contains(OPEN_WARNING), "{}", node.log());
 }
