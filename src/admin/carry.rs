@@ -48,9 +48,6 @@ const SETTINGS: [(&str, &str, &str); 7] = [
 /// The rules of `default` in a Redis that has no password.
 const OPEN_RULES: &[u8] = b"on nopass ~* &* +@all";
 
-/// A user in whose key pattern an earlier `migrate` has saved the source's `masterauth`.
-pub const SAVED_LOGIN_USER: &str = "nodesync-saved-login";
-
 /// Connections to both sides of a migration, in database 0. Each method returns lines to print.
 pub struct Carry<'a> {
     pub source: &'a mut Connection,
@@ -274,13 +271,9 @@ impl Carry<'_> {
         Ok(missing)
     }
 
-    /// The users of the source that the cluster may get; `None` if it does not list them.
+    /// The users of the source; `None` if it does not list them.
     fn source_users(&mut self) -> Result<Option<UserRules>, Failure> {
-        let mut users = users_in(&self.ask_source(&["ACL", "LIST"])?);
-        if let Some(users) = &mut users {
-            users.remove(SAVED_LOGIN_USER.as_bytes());
-        }
-        Ok(users)
+        Ok(users_in(&self.ask_source(&["ACL", "LIST"])?))
     }
 
     /// The settings that the source's operator has changed, and that differ in the cluster.

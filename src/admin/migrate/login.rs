@@ -1,7 +1,7 @@
 //! The login with which Redis follows the cluster.
 //!
 //! Every client that may send Redis CONFIG GET can read its `masterauth`. So Redis gets a user of
-//! its own in the cluster, with a random password and only the rights of a replica.
+//! its own in the cluster, with a secret password and only the rights of a replica.
 //!
 //! Redis has one `masteruser` and one `masterauth`, and needs its own values again for its next
 //! failover. The tool keeps no state, so it appends them to that password: `RANDOM:USER:PASSWORD`,
@@ -14,9 +14,7 @@ use nodesync_client::{Connection, Options};
 use nodesync_protocol::psync::without_arguments;
 
 use super::source::Server;
-use crate::admin::carry::SAVED_LOGIN_USER;
 use crate::admin::failure::Failure;
-use crate::admin::reply::{bytes, field};
 
 /// The user of Redis in the cluster.
 const REPLICA_USER: &str = "nodesync-kept-replica";
@@ -49,7 +47,8 @@ pub fn is_needed(redis: &mut Server, node: &Server) -> Result<bool, Failure> {
 pub fn lend(redis: &mut Server, node: &mut Server) -> Result<(), Failure> {
     let address = redis.address.clone();
     // After an earlier run, the present login is no longer its own.
-    let own = saved_login(redis).unwrap_or_else(|| present_login(redis));
+    let present = present_login(redis);
+    let own = saved_login(&present).unwrap_or(present);
     let mut random = [0; 32];
     getrandom::fill(&mut random).map_err(|error| Failure::io(error.to_string()))?;
     let saved = [own.user, own.password].map(|it| hex(it.unwrap_or_default().as_bytes()));
@@ -89,12 +88,10 @@ pub fn restore(redis: &mut Server, node: &mut Server) {
     {
         eprintln!("warning: {text}\nSend the cluster `ACL DELUSER {REPLICA_USER}` yourself.");
     }
-    let restored = match saved_login(redis) {
-        Some(own) => redis.set_master_login(&own).and_then(|()| {
-            eprintln!("restored masteruser and masterauth of {address}");
-            login_in_user(redis)
-                .map_or(Ok(()), |_| redis.change(&["ACL", "DELUSER", SAVED_LOGIN_USER], 3))
-        }),
+    let restored = match saved_login(&present) {
+        Some(own) => redis
+            .set_master_login(&own)
+            .map(|()| eprintln!("restored masteruser and masterauth of {address}")),
         // It may be Redis's own, or that of a run which has saved nothing.
         None if present.password.is_some() && present.password == node.login.password => {
             Err(Failure::refused("masterauth is this command's password at the cluster"))
@@ -111,23 +108,12 @@ fn present_login(redis: &mut Server) -> Options {
     Options { user: setting("masteruser"), password: setting("masterauth"), ..Options::default() }
 }
 
-/// The login that Redis had before a run changed it.
-fn saved_login(redis: &mut Server) -> Option<Options> {
-    let digits = login_in_password(redis).or_else(|| login_in_user(redis))?;
+/// The login that Redis had before a run gave it the `present` one.
+fn saved_login(present: &Options) -> Option<Options> {
+    let is_lent = present.user.as_deref() == Some(REPLICA_USER);
+    let (_random, digits) = present.password.as_ref().filter(|_| is_lent)?.split_once(':')?;
     let (user, password) = digits.split_once(':')?;
     Some(Options { user: unhex(user), password: unhex(password), ..Options::default() })
-}
-
-fn login_in_password(redis: &mut Server) -> Option<String> {
-    let Options { user, password, .. } = present_login(redis);
-    let password = password.filter(|_| user.as_deref() == Some(REPLICA_USER))?;
-    Some(password.split_once(':')?.1.to_owned())
-}
-
-fn login_in_user(redis: &mut Server) -> Option<String> {
-    let user = redis.call(&["ACL", "GETUSER", SAVED_LOGIN_USER]).ok()?;
-    let pattern = str::from_utf8(bytes(field(&user, "keys"))?).ok()?;
-    Some(pattern.strip_prefix('~')?.to_owned())
 }
 
 /// A password may hold any character, also the colon that separates the parts.
