@@ -2,7 +2,8 @@
 //!
 //! Both programs use the same file name. So a node marks its own files, and gives an unmarked file
 //! a second name before replacing it. The head of Redis's file says which formats that server
-//! loads, and when it last ran. That file may also be a part of an AOF.
+//! loads, and when it last ran. That file may also be a part of an AOF. An AOF without RDB data
+//! shows only by its layout whether the server is older than Redis 7.
 
 use std::fs::{self, File};
 use std::io::{self, Read};
@@ -88,13 +89,20 @@ pub fn stale_aof(config: &Config) -> Option<PathBuf> {
     std::path::absolute(if is_manifest { file.parent()? } else { file }).ok()
 }
 
-/// The server in whose place the node runs, as long as one of its RDB files is there.
+/// The server in whose place the node runs, as long as its files show which one it is.
 pub fn replaced_server(config: &Config) -> Option<RedisHead> {
-    let dump = config.dump_file()?;
-    let mut files = stale_aof(config).map(|aof| files_at(&aof)).unwrap_or_default();
+    let (dump, aof) = (config.dump_file()?, stale_aof(config));
+    let mut files = aof.as_deref().map(files_at).unwrap_or_default();
     files.extend(originals(&dump));
     files.push(dump);
-    files.iter().filter_map(|path| RedisHead::read(path)).max_by_key(|head| head.saved_at)
+    let heads = files.iter().filter_map(|path| RedisHead::read(path));
+    // Redis 7 and Valkey move an AOF of one file into a directory when they load it.
+    let before_7 = aof.is_some_and(|aof| aof.is_file()).then(|| RedisHead {
+        version: Format::Redis62.version(),
+        is_valkey: false,
+        saved_at: None,
+    });
+    heads.max_by_key(|head| head.saved_at).or(before_7)
 }
 
 /// The files in a directory, or else the path itself.

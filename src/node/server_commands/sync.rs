@@ -247,7 +247,8 @@ impl RdbFile {
         self.replaced.is_some_and(|server| server.is_valkey)
     }
 
-    /// Logs each reason why Redis or Valkey may not load all of the file of SAVE.
+    /// Logs each reason why Redis or Valkey may not load all of the file of SAVE. The manual
+    /// tells operators to search the log for the words "the saved file".
     fn warn_of_way_back(&self, warning: Option<String>, has_module_values: bool) {
         if let Some(warning) = warning {
             log::warn!(target: "NodeSync", "Only NodeSync loads all of the saved file. {warning}");
@@ -255,18 +256,26 @@ impl RdbFile {
         if has_module_values {
             log::warn!(
                 target: "NodeSync",
-                "The saved file has JSON, time series or suggestions: a server without their \
-                 modules refuses it"
+                "There are JSON, time series or suggestions in the saved file: a server without \
+                 their modules refuses it"
             );
         }
-        let refuser = match self.replaced {
-            Some(server) if !server.loads(self.format) => "The replaced server refuses",
-            None if self.format != Format::Redis70 => "Valkey and older versions of Redis refuse",
+        let (refuser, remedy) = match (self.replaced, self.format) {
+            (Some(server), format) if !server.loads(format) => ("The replaced server refuses", ""),
+            (None, Format::Redis74) => (
+                "Redis before 7.4 and every Valkey refuse",
+                ". No file shows which server the node has replaced, so it has saved for Redis. \
+                 For Valkey 9, use nodesync export --form rdb --rdb-for valkey-9",
+            ),
+            (None, Format::Redis88) => ("Redis before 8.8 and every Valkey refuse", ""),
             _ => return,
         };
         let cause = self.newest_data.as_ref().map(|data| format!(" because of {data}"));
         let (version, cause) = (self.format.version(), cause.unwrap_or_default());
-        log::warn!(target: "NodeSync", "{refuser} the saved file: it has version {version}{cause}");
+        log::warn!(
+            target: "NodeSync",
+            "{refuser} the saved file: it has version {version}{cause}{remedy}"
+        );
     }
 
     fn is_for_replica(&self) -> bool {

@@ -48,7 +48,7 @@ fn the_replaced_server_loads_the_saved_file_or_the_log_warns() {
 
         let cause = if program.has_field_expiries() {
             say(client, "JSON.SET document $ 1");
-            "a server without their modules refuses it"
+            "in the saved file: a server without their modules refuses it"
         } else if program.is_at_least(7, 0) {
             say(client, &expire);
             "replaced server refuses the saved file: it has version 12 because of h: the expiries"
@@ -60,6 +60,34 @@ fn the_replaced_server_loads_the_saved_file_or_the_log_warns() {
         node.stop();
         assert!(node.log().contains(cause), "{}", node.log());
     }
+}
+
+#[test]
+fn an_aof_without_rdb_data_shows_a_redis_before_7_by_its_layout() {
+    let _shared = shared();
+    let set = "*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$1\r\nv\r\n";
+    let mut cluster = Cluster::new(1, &[]);
+    fs::write(cluster.scratch.path().join("appendonly.aof"), set).unwrap();
+    say(&mut start(&mut cluster, "appendonly yes"), "SAVE");
+    assert!(fs::read(cluster.scratch.path().join("dump.rdb")).unwrap().starts_with(b"REDIS0009"));
+}
+
+#[test]
+fn a_node_that_knows_no_server_warns_until_it_gets_a_file_of_it() {
+    let _shared = shared();
+    let mut cluster = Cluster::new(1, &[]);
+    let client = &mut start(&mut cluster, "save 60 1");
+    say(client, &format!("HSET h f 1, HPEXPIREAT h {LATER} FIELDS 1 f, SAVE"));
+    for program in Program::all().into_iter().filter(Program::has_field_expiries) {
+        let (dir, _) = run_in(tempfile::tempdir().unwrap(), &program, "SAVE");
+        let (dump, own) = (dir.path().join("dump.rdb"), cluster.scratch.path().join("dump.rdb"));
+        fs::copy(&dump, own.with_added_extension("redis")).unwrap();
+        say(client, "SAVE");
+        fs::copy(own, dump).unwrap();
+        assert_equal(cluster.nodes[0].port, program.start_in(dir, &[]).port.number);
+    }
+    cluster.nodes[0].stop();
+    assert!(cluster.nodes[0].log().contains("--rdb-for valkey-9"), "{}", cluster.nodes[0].log());
 }
 
 #[test]
