@@ -11,6 +11,7 @@
 //! | `expiries` | holds expiries back while commands are repeated |
 //! | `indexes` | creates the indexes of the source |
 //! | `found` | what the source has held |
+//! | `evictions` | counts the keys that the cluster evicts meanwhile |
 //! | `target`, `lane` | the cluster, which gets the items in batches; one connection to it |
 //! | `long` | a value that goes in parts |
 //! | `destination` | connects to the cluster, and outlasts its elections |
@@ -22,6 +23,7 @@
 mod aof;
 mod destination;
 mod documents;
+mod evictions;
 mod expiries;
 mod file;
 mod follow;
@@ -46,6 +48,7 @@ use super::progress::Progress;
 use super::servers::{Servers, SourceLoginArgs};
 use destination::Destination;
 use documents::KeyRule;
+use evictions::Evictions;
 use found::Found;
 use source::Copying;
 use target::Target;
@@ -114,12 +117,13 @@ pub fn run(args: &ImportArgs) -> Result<(), Failure> {
         Target::connect(destination.clone(), args.keep).map_err(Failure::with_remedy)?;
     target.select(database)?;
     let (mut found, mut doubt) = (Found::new(), None);
+    let evictions = Evictions::begin(&destination);
     match (&args.from_redis, &args.file) {
         (Some(address), _) => {
             let login = args.login.options()?;
             let with_remedy = |failure: Failure| failure.with_password_flag("--from-password-file");
             if args.follow {
-                return follow::run(address, &login, &destination).map_err(with_remedy);
+                return follow::run(address, &login, &destination, &evictions).map_err(with_remedy);
             }
             target.progress = Progress::new();
             doubt =
@@ -128,7 +132,7 @@ pub fn run(args: &ImportArgs) -> Result<(), Failure> {
         (None, Some(path)) => file::import(path, rule, &mut target, &mut found)?,
         (None, None) => return follow::release::run_after_kill(&destination),
     }
-    finish(target, found, &destination, doubt)
+    finish(target, found, &destination, Some(&evictions), doubt)
 }
 
 /// Imports a file into a node that has no other client. With `flushes`, it first deletes all data.
@@ -146,7 +150,8 @@ pub fn fill(
     let (mut target, mut found) = (Target::connect(destination.clone(), false)?, Found::new());
     found.may_be_truncated = may_be_truncated;
     file::import(path, None, &mut target, &mut found)?;
-    finish(target, found, &destination, None)
+    // Such a node evicts nothing.
+    finish(target, found, &destination, None, None)
 }
 
 /// Copies the server at `address`, or all masters of its cluster. Returns the reason why keys may
@@ -185,11 +190,13 @@ fn finish(
     mut target: Target,
     mut found: Found,
     destination: &Destination,
+    evictions: Option<&Evictions>,
     doubt: Option<String>,
 ) -> Result<(), Failure> {
     target.finish()?;
     target.progress = None;
-    eprintln!("imported {} of {}", target.written, counted_keys(found.keys));
+    let caveat = evictions.map(Evictions::caveat).unwrap_or_default();
+    eprintln!("imported {} of {}{caveat}", target.written, counted_keys(found.keys));
     if let kept @ 1.. = found.keys - target.written - target.refused {
         let kept = counted(kept, "key existed already, and was", "keys existed already, and were");
         eprintln!("{kept} left alone");

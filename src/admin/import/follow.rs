@@ -26,6 +26,7 @@ use nodesync_base::types::{counted, counted_keys};
 use nodesync_client::{Options, Reply};
 
 use super::destination::Destination;
+use super::evictions::Evictions;
 use super::expiries::Held;
 use crate::admin::info::Info;
 use crate::admin::servers::Servers;
@@ -42,7 +43,12 @@ const END_INTERVAL: Duration = Duration::from_millis(2);
 const INTERRUPTED: u8 = 130;
 
 /// Follows the server at `address` until a signal comes, or until it cannot go on.
-pub fn run(address: &str, login: &Options, destination: &Destination) -> Result<(), Failure> {
+pub fn run(
+    address: &str,
+    login: &Options,
+    destination: &Destination,
+    evictions: &Evictions,
+) -> Result<(), Failure> {
     let servers = Servers::find(address, login.clone())?;
     let shards: Vec<Shard> = servers.shards().into_iter().map(Shard::new).collect();
     let is_empty = is_empty(destination)?;
@@ -71,7 +77,7 @@ pub fn run(address: &str, login: &Options, destination: &Destination) -> Result<
         let ends: Vec<_> = threads.into_iter().map(|it| it.join().expect("no panic")).collect();
         ends.into_iter().chain([watched]).collect::<Result<(), _>>()
     });
-    end(followed, &shards, destination)
+    end(followed, &shards, destination, evictions)
 }
 
 /// Releases the expiries, also after a failure, and says how the import has ended.
@@ -79,6 +85,7 @@ fn end(
     followed: Result<(), Failure>,
     shards: &[Shard],
     destination: &Destination,
+    evictions: &Evictions,
 ) -> Result<(), Failure> {
     let states: Vec<_> = shards.iter().map(|shard| shard.state.lock().clone()).collect();
     let held = states.iter().map(|state| state.held).max().unwrap_or_default();
@@ -101,7 +108,7 @@ fn end(
         });
     let (keys, commands) =
         (counted_keys(keys), counted(commands, "later command", "later commands"));
-    eprintln!("imported {keys} and {commands}: all writes before the signal");
+    eprintln!("imported {keys} and {commands}: all writes before the signal{}", evictions.caveat());
     match left_out {
         0 => Ok(()),
         _ => Err(Failure::refused(super::describe_left_out(left_out))),

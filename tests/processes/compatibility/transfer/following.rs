@@ -70,6 +70,31 @@ impl Following {
     }
 }
 
+#[test]
+fn each_import_counts_the_keys_that_all_groups_evict_meanwhile() {
+    let _shared = shared();
+    let Some(program) = Program::on_path() else { return };
+    let (redis, groups) = (program.start(&AT_ONCE), Groups::halved([1, 1], &[]));
+    // Only the group that the tool does not name gets keys.
+    redis.call(&format!("DEBUG POPULATE 6000 {{{}}} 1000", key_in(UPPER, "tag")));
+    redis.call("SAVE");
+    let (from, to) = (redis.port.number, groups.node(1).port);
+    let client = &mut groups.node(1).resp();
+    say(client, "CONFIG SET maxmemory-quota 0:1mb maxmemory-policy 0:allkeys-lru");
+    eventually("the second group has the quota", SOON, || {
+        let quota = ask(&mut groups.node(2).resp(), "CONFIG GET maxmemory-quota");
+        (quota.items()[1].text() != "0").then_some(())
+    });
+    let file = redis.dir.path().join("dump.rdb");
+    for source in [file.display().to_string(), format!("--from-redis 127.0.0.1:{from}")] {
+        let said = "imported 6000 of 6000 keys, but the cluster has evicted";
+        assert_ends(&format!("import --node {to} {source}"), 0, &[said]);
+    }
+    let following = Following::start(from, to, "");
+    following.signal(Signal::TERM);
+    following.assert_ends(0, "before the signal, but the cluster has evicted");
+}
+
 /// Runs `meanwhile` while a client keeps sending writes that must not be lost or repeated. It gets
 /// a function that waits for some more of them.
 fn under_load(mut client: Resp, key: &str, meanwhile: impl FnOnce(&dyn Fn())) {
