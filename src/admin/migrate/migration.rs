@@ -361,6 +361,13 @@ impl<'a> Migration<'a> {
             }
         }
         let (address, millis) = (&self.args.from_redis, self.pause.millis());
+        // Like a replica of Redis, the cluster copies a source that has restarted without its data.
+        if self.target.has_no_keys() {
+            eprintln!(
+                "warning: the cluster has taken over without any key. If {address} had keys, it \
+                 may have lost them in a restart: import a backup before you repoint the clients"
+            );
+        }
         eprintln!("switched in {millis} ms: point the clients of {address} at the cluster");
         if !self.args.keep_replica {
             return Ok(());

@@ -85,8 +85,9 @@ impl<'a> Preconditions<'a> {
         let psync = self.redis.check_psync();
         self.note(psync)?;
         self.note(self.redis.refuse_shard())?;
-        let Some(members) = members else { return Ok(()) };
         let (address, info) = (self.redis.address.clone(), self.redis.info()?);
+        warn_of_no_persistence(self.redis, &info);
+        let Some(members) = members else { return Ok(()) };
         let node = &mut members.reached[0].server;
         // A strong read, so that INFO has all acknowledged writes. It fails during a full copy.
         node.send(&["DBSIZE"])?;
@@ -392,6 +393,20 @@ pub fn check_memory(redis: &mut Server) -> Result<(), Failure> {
         "{text}, so it would evict keys at its promotion: raise its maxmemory, or delete keys in \
          the cluster"
     )))
+}
+
+/// A source that restarts empty empties its replicas. Many caches run like that, so this refuses
+/// nothing.
+fn warn_of_no_persistence(redis: &mut Server, info: &Info) {
+    if info.field("aof_enabled") == Some("0") && redis.setting("save").is_ok_and(|it| it.is_empty())
+    {
+        eprintln!(
+            "warning: {} has no persistence. If it restarts before the switch is complete, the \
+             cluster copies it anew and loses its keys too. So before it starts again, send the \
+             cluster `REPLICAOF NO ONE`",
+            redis.address
+        );
+    }
 }
 
 /// The sizes of the two differ, and the link only waits at the limit. So this refuses nothing.

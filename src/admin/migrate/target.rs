@@ -14,6 +14,7 @@ use nodesync_service::switchover::{ReplicaofReply, Role};
 use super::wait::{LinkState, POLL_INTERVAL};
 use crate::admin::failure::Failure;
 use crate::admin::info::Info;
+use crate::admin::reconnect;
 
 /// The nodes of `--node`.
 pub struct Target {
@@ -44,7 +45,7 @@ impl Target {
     /// A new connection to a node.
     pub fn connect(&self) -> Result<Connection, Failure> {
         let address = &self.addresses[0];
-        let connection = Connection::connect(address, &self.nodes.options);
+        let connection = reconnect::open(address, &self.nodes.options);
         connection.map_err(Failure::connection(address)).map_err(Failure::with_remedy)
     }
 
@@ -54,6 +55,12 @@ impl Target {
         // With the two addresses mixed up, REPLICAOF would delete the data of a Redis.
         let info = Info::of(&reply).filter(|info| info.field("nodesync_version").is_some());
         info.ok_or_else(|| Failure::refused("--node does not name a NodeSync node"))
+    }
+
+    /// True if a node reports that no database has a key.
+    pub fn has_no_keys(&mut self) -> bool {
+        let reply = self.call(&["INFO", "keyspace"]).ok();
+        reply.as_ref().and_then(Info::of).is_some_and(|info| !info.has_keys())
     }
 
     /// The role of the cluster, at a node that has reached this revision.
@@ -141,11 +148,12 @@ impl Target {
         }
     }
 
-    /// Sends a command once. After a failure, the next command goes to the next node.
+    /// Sends an idempotent command. After a failure, the next command goes to the next node.
     fn call(&mut self, words: &[&str]) -> Result<Reply, Failure> {
         let connection = self.connection.take().map_or_else(|| self.connect(), Ok);
-        let reply = connection.and_then(|connection| {
-            let reply = self.connection.insert(connection).call(words);
+        let reply = connection.and_then(|mut connection| {
+            let reply = reconnect::call(&mut connection, words, || self.connect().ok());
+            self.connection = Some(connection);
             reply.map_err(Failure::connection("the cluster"))
         });
         reply.inspect_err(|_| self.leave_node())

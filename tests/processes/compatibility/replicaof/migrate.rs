@@ -107,6 +107,35 @@ fn one_shard_of_a_redis_cluster_is_refused_unless_it_is_the_only_one() {
 }
 
 #[test]
+fn a_switch_to_an_empty_cluster_gets_a_warning() {
+    let _shared = shared();
+    let Some(program) = Program::on_path() else { return };
+    let (source, cluster) = (program.start(&AT_ONCE), empty_cluster(1, &[]));
+    assert_ends(migrate(&cluster.nodes[0], &source, "--switch"), 0, "taken over without any key");
+}
+
+#[test]
+fn a_connection_that_a_starting_node_closes_is_replaced() {
+    let _shared = shared();
+    let Some(program) = Program::on_path() else { return };
+    let (source, cluster) = (program.start(&AT_ONCE), empty_cluster(1, &[]));
+    let (listener, node) = (TcpListener::bind("127.0.0.1:0").unwrap(), cluster.nodes[0].port);
+    let port = listener.local_addr().unwrap().port();
+    thread::spawn(move || {
+        // The first connection is dropped.
+        for client in listener.incoming().map_while(Result::ok).skip(1) {
+            let server = TcpStream::connect(("127.0.0.1", node)).unwrap();
+            let back = (server.try_clone().unwrap(), client.try_clone().unwrap());
+            for (mut from, mut to) in [(client, server), back] {
+                thread::spawn(move || io::copy(&mut from, &mut to));
+            }
+        }
+    });
+    let line = format!("migrate --node {port} --from-redis {} --check", address(&source));
+    assert_ends(command(&line).spawn().unwrap(), 0, "all checked preconditions hold");
+}
+
+#[test]
 fn a_source_without_psync_is_pointed_to_import() {
     let _shared = shared();
     let Some(source) = Redis::start(&["--rename-command", "PSYNC", "other"]) else { return };

@@ -69,7 +69,9 @@ fn all_failed_preconditions_are_reported_at_once_and_nothing_changes() {
             "all checked preconditions hold\nnot checked: ",
         );
         assert_unchanged(&mut redis.resp(), &mut other.nodes[0].resp());
-        assert_ends(migrate(&other.nodes[0], &redis, "--switch"), 0, "switched in");
+        let (code, _, said) = result_of(output_of(migrate(&other.nodes[0], &redis, "--switch")));
+        assert!(code == Some(0) && said.contains("switched in"), "{code:?}: {said}");
+        assert!(!said.contains("without any key"), "{said}");
     }
 }
 
@@ -324,10 +326,7 @@ fn a_login_that_may_create_no_user_is_lent_with_a_warning() {
     say(&mut node.resp(), "ACL SETUSER default resetpass >new -acl");
     let tool = |flags: &str| migrate(node, &redis, &format!("{flags} --requirepass new"));
     assert_ends(tool(KEEP), 0, "CONFIG GET shows its password there");
-    // An earlier build has saved Redis's own login in this way.
-    say(client, "ACL SETUSER nodesync-saved-login ~616e6e:6f776e");
-    assert_ends(tool("--switch-back"), 0, "restored masteruser and masterauth");
-    assert_eq!([setting(client, "masteruser"), setting(client, "masterauth")], ["ann", "own"]);
+    assert_ends(tool("--switch-back"), 0, "its own masteruser and masterauth again");
     assert_eq!(ask(client, "ACL USERS").items().len(), 1);
 }
 

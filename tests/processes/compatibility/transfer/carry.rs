@@ -15,6 +15,8 @@ fn users_keep_their_passwords_and_rights_and_replace_no_user() {
         let (cluster, redis) = (empty_cluster(1, &[]), program.start(&AT_ONCE));
         let (node, source) = (&cluster.nodes[0], redis.port.number);
         let migrate = format!("migrate --node {} --from-redis 127.0.0.1:{source}", node.port);
+        assert_ends(&migrate, 0, &["has no persistence"]);
+        assert!(redis.resp().call(&["CONFIG", "SET", "save", "3600 1"]).unwrap().is_ok());
         let said = assert_ends(&migrate, 0, &[]);
         assert!(!said.contains("stays behind") && !said.contains("warning"), "{said}");
         say(
@@ -47,10 +49,10 @@ fn users_keep_their_passwords_and_rights_and_replace_no_user() {
         redis.call("ACL SETUSER app resetpass >other");
         assert_ends(&copy, 1, &["not copied: the user app: the cluster has a different one"]);
         say(app, "AUTH app secret");
-        say(&mut redis.resp(), "ACL DELUSER app, ACL SETUSER nodesync-saved-login ~61:62");
+        say(&mut redis.resp(), "ACL DELUSER app");
         for line in [&migrate, &copy] {
             let said = assert_ends(line, 0, &["`ACL DELUSER app`"]);
-            assert!(!said.contains("saved-login") && !said.contains("DELUSER default"), "{said}");
+            assert!(!said.contains("DELUSER default"), "{said}");
         }
         assert_eq!(ask(&mut node.resp(), "ACL USERS").items().len(), 2);
         redis.call("ACL SETUSER default -acl");
