@@ -83,12 +83,6 @@ pub enum Scenario {
     RemovedDecider,
     /// Groups that are restored from before a removal learn of it, the removed one too.
     RestoredBeforeRemoval,
-    /// A dead group without slots is removed, and stays out when it returns.
-    DeadGroup,
-    /// A silent group stays if it has slots, is a move's destination, or has decided a commit.
-    NeededGroup,
-    /// A silent group returns amid its removal, and gets no slots and no transaction to decide.
-    ReturningGroup,
     /// Clients that wait for another group's key are served in order, and idle ones make no calls.
     WaitOrder,
     /// Waits on keys of three groups survive broken links, a failover and moves.

@@ -127,8 +127,6 @@ pub(crate) enum GossipPurpose {
     Ask(GroupId),
     /// Asks the leader of this node's own group for the details that only it has.
     AskOwn,
-    /// A ReadIndex that began at this time, before this node calls a group dispensable.
-    ReadIndex(Now),
     Learn(GroupId),
     Enter,
 }

@@ -51,7 +51,6 @@ use crate::compat::commands::is_allowed;
 use crate::compat::levels::KNOWN_TO_ALL;
 use crate::compat::responses::{downgrade, may_offer, may_pack, refusal_for_lock};
 use crate::compat::{compounds, watches};
-use crate::gossip::dead_groups::breaks_promise;
 use crate::gossip::details::own_details;
 use crate::gossip::discovery::locate;
 use crate::gossip::{Gossip, Recipient, describe, predecessor};
@@ -433,9 +432,7 @@ impl Gateway {
             match command {
                 // Refuse only this copy: this member may lag, and another may have accepted an
                 // earlier copy.
-                Ok(command)
-                    if !is_allowed(&command, self.level) || breaks_promise(cx, &command) =>
-                {
+                Ok(command) if !is_allowed(&command, self.level) => {
                     return Some(Body::Unserved(Rejected::Loading.into()));
                 }
                 // An entry that the store cannot apply would stop every member.

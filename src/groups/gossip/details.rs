@@ -9,7 +9,6 @@ use std::time::Duration;
 use nodesync_base::types::GroupId;
 use nodesync_base::types::groups::Layout;
 
-use super::dead_groups::dispensable;
 use crate::calls::{Context, GossipPurpose, Purpose};
 use crate::wire::message::{Addressed, Call, Details};
 
@@ -23,7 +22,6 @@ pub(crate) fn own_details(cx: &Context<'_>) -> Details {
         commit_micros: Some(facts.commit_time.as_micros() as u64),
         roster: Some(facts.roster),
         move_progress: cx.hints.meter.progress(cx.node.now()),
-        dispensable: Some(dispensable(cx)).filter(|groups| !groups.is_empty()),
     }
 }
 
@@ -46,9 +44,6 @@ pub(crate) fn take_details(
         cx.hints.set_roster(group, roster);
     }
     cx.hints.set_move(group, details.move_progress);
-    // A response that was held up on its way must not look fresh.
-    let asked_at = cx.node.now() - round_trip;
-    cx.hints.dead_groups.take_list(asked_at, group, details.dispensable.unwrap_or_default());
 }
 
 /// Records the details of this node's own group.
@@ -103,8 +98,8 @@ mod tests {
     #[test]
     fn a_reader_skips_the_fields_of_a_newer_version() {
         let move_progress = Some(MoveProgress { bytes_per_second: 9, seconds_left: 2 });
-        let (roster, dispensable) = (Some(Roster::default()), Some(vec![GroupId(3)]));
-        let all = Details { commit_micros: Some(7), roster, move_progress, dispensable };
+        let all =
+            Details { commit_micros: Some(7), roster: Some(Roster::default()), move_progress };
         for details in [all, Details::default()] {
             let mut fields = Vec::<(u8, Bytes)>::from_bytes(&details.to_bytes()).unwrap();
             fields.insert(0, (200, "newer".into()));

@@ -12,8 +12,8 @@
 //! layout that comes back. A group that has lost all its data directories looks new too, so a new
 //! group at the addresses of a known one gets no number.
 //!
-//! `details` handles the optional fields of a description, `discovery` finds groups at new
-//! addresses, and `dead_groups` removes a group that cannot leave by itself.
+//! `details` handles the optional fields of a description, and `discovery` finds groups at new
+//! addresses.
 //!
 //! # Trust
 //!
@@ -35,7 +35,6 @@
 //! The group with the lowest number owns the metadata. When it leaves, the next group takes over by
 //! logging the removal together with the final copy.
 
-pub(crate) mod dead_groups;
 pub(crate) mod details;
 pub(crate) mod discovery;
 
@@ -240,12 +239,9 @@ impl Gossip {
             }
         }
         self.learn(cx, &layout);
-        dead_groups::remove_requested(cx, &layout);
         if self.report_at <= now {
             self.report_at = now + INTERVAL;
             self.report_restored_empty(cx, layout.own);
-            dead_groups::refresh(cx, &layout);
-            dead_groups::ask_for_read_index(cx, &layout);
             refresh_own_details(cx, &layout);
             forget_stale_details(cx, &layout);
         }
@@ -342,11 +338,6 @@ impl Gossip {
                     _ => None,
                 };
                 cx.hints.set_move(cx.hints.own(), progress);
-            }
-            GossipPurpose::ReadIndex(began_at) => {
-                if let Ok(Body::Outcomes(_)) = ended {
-                    dead_groups::take_read_index(cx, began_at);
-                }
             }
             GossipPurpose::Enter => self.admitted(cx, ended),
         }

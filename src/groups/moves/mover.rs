@@ -198,12 +198,6 @@ impl Mover {
                     return self
                         .give_up(cx, &format!("member {away}, which may hold eventual writes"));
                 }
-                // The destination has just returned. Its removal would leave the slots unserved.
-                if cx.hints.dead_groups.may_be_removed(order.to) {
-                    cx.hints.set_waits_for("all groups to confirm that the destination stays");
-                    self.resume_at = cx.node.now() + PAUSE_MIN;
-                    return;
-                }
                 if self.is_paused(cx) {
                     self.resume_at = cx.node.now() + DRAIN_PAUSE;
                     return;

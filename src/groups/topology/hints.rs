@@ -16,7 +16,6 @@ use nodesync_base::types::groups::{Layout, Owner, Ownership, SlotMap};
 use nodesync_base::types::{Failure, GroupId, Level, NodeId, Outcome, Rejected, Rules};
 use nodesync_store::Store;
 
-use super::dead_groups::DeadGroups;
 use super::move_meter::MoveMeter;
 use super::pauses::Pauses;
 use crate::wire::message::{Description, MoveProgress, Roster};
@@ -59,8 +58,6 @@ pub(crate) struct Hints {
     moves: BTreeMap<GroupId, MoveProgress>,
     rosters: BTreeMap<GroupId, Roster>,
     predecessor: Option<GroupId>,
-    /// The silent groups that no other group needs.
-    pub dead_groups: DeadGroups,
     /// True if this node is a standby: a member that never votes, and may lag.
     pub is_standby: bool,
     /// Measures the move that this node leads.
@@ -121,11 +118,6 @@ impl Hints {
         let layout = self.layout.as_ref()?;
         if layout.is_removed(group) {
             return Some(Outcome::Done);
-        }
-        // A dead group cannot log its `leave`, so gossip logs the removal in this group.
-        if self.dead_groups.request_removal(group) {
-            let text = format!("TRYAGAIN the removal of the silent group {group} is under way");
-            return Some(Outcome::Error(text.as_bytes().into()));
         }
         // A group below that level could no longer read the layouts of the others.
         let failure = match layout.remaining().map(|other| self.level(other)).min().flatten() {

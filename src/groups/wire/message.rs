@@ -398,8 +398,6 @@ pub struct Details {
     pub roster: Option<Roster>,
     /// The progress of a move. Only the leader sends it, while it copies slots.
     pub move_progress: Option<MoveProgress>,
-    /// The silent groups that this group does not need, if there are any.
-    pub dispensable: Option<Vec<GroupId>>,
 }
 
 impl ByteForm for Details {
@@ -408,7 +406,6 @@ impl ByteForm for Details {
             (1_u8, self.commit_micros.as_ref().map(ByteForm::to_bytes)),
             (2, self.roster.as_ref().map(ByteForm::to_bytes)),
             (3, self.move_progress.as_ref().map(ByteForm::to_bytes)),
-            (4, self.dispensable.as_ref().map(ByteForm::to_bytes)),
         ];
         let present: Vec<_> =
             fields.into_iter().filter_map(|(tag, bytes)| Some((tag, bytes?))).collect();
@@ -422,7 +419,6 @@ impl ByteForm for Details {
                 1 => details.commit_micros = Some(ByteForm::from_bytes(&bytes)?),
                 2 => details.roster = Some(ByteForm::from_bytes(&bytes)?),
                 3 => details.move_progress = Some(ByteForm::from_bytes(&bytes)?),
-                4 => details.dispensable = Some(ByteForm::from_bytes(&bytes)?),
                 _ => {}
             }
         }

@@ -58,8 +58,7 @@ pub fn kept_out(report: &Report) -> Option<Condition> {
     let cause = format!("new nodes at the addresses of group {group} wait to enter the cluster");
     let remedy = format!(
         "if that group has lost its data directories, restore group {group} as in {LOST_GUIDE}. \
-         If it owns no slots, run `nodesync slots remove {group} --node NODE` at another group \
-         instead. A further group needs addresses of its own"
+         A further group needs addresses of its own"
     );
     Some(Condition::new(Kind::GroupDown, cause, &remedy))
 }
@@ -174,8 +173,7 @@ pub fn outage_advice(group: &GroupReport) -> Option<(&'static str, &'static str)
         "removed" => ("it has left the cluster", "stop these nodes, and ask another one"),
         _ if group.slots.is_empty() => (
             "backups of the cluster fail",
-            "start its nodes. If their data directories are lost, run \
-             `nodesync slots remove GROUP --node NODE`, or restore it if it is the first group",
+            "start its nodes. If their data directories are lost, restore the group",
         ),
         _ => (
             "commands for its slots and backups of the cluster fail",

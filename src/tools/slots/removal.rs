@@ -8,11 +8,6 @@ use super::PAUSE;
 use super::nodes::Nodes;
 use crate::tools::exit::ToolError;
 
-/// The only case in which a group leaves without an entry in its own log.
-const DEAD_GROUP_RULE: &str = "A dead group can be removed only if all its nodes are stopped, it \
-    owns no slots, and it is not the first group. All other groups must be upgraded, answer, and \
-    have no move or transaction with it.";
-
 /// Removes a group. `show` takes the lines that say what the tool waits for.
 pub fn run(
     nodes: &mut Nodes,
@@ -20,13 +15,12 @@ pub fn run(
     show: &mut dyn FnMut(String),
 ) -> Result<String, ToolError> {
     if let Err((code, text)) = nodes.call(&["SLOTS", "REMOVE", &group.to_string()]) {
+        // Only its own log can decide that it leaves.
         let is_down = |it: &GroupReport| it.number == group && !it.is_serving();
-        let Some(down) = nodes.groups().ok().and_then(|groups| groups.into_iter().find(is_down))
-        else {
-            return Err((code, text));
-        };
-        let state = format!("group {group} is {}, and must serve to leave: {text}", down.state);
-        return Err((code, format!("{state}\n{DEAD_GROUP_RULE}")));
+        let down = nodes.groups().ok().and_then(|groups| groups.into_iter().find(is_down));
+        let state =
+            down.map(|it| format!("group {group} is {}, and must serve to leave: ", it.state));
+        return Err((code, state.unwrap_or_default() + &text));
     }
     // At first only its own log has the removal, and perhaps the latest users. One further log
     // would do, but that one may be restored from a backup.
@@ -40,8 +34,7 @@ pub fn run(
         let Some(unaware) = groups.iter().filter(stays).find(is_unaware) else {
             return Ok(format!("group {group} is removed: its nodes can be stopped\n"));
         };
-        let other = unaware.number;
-        show(format!("stop no node of group {group} until group {other} knows of its removal"));
+        show(format!("group {group} must run until group {} knows of its removal", unaware.number));
         thread::sleep(PAUSE);
     }
 }

@@ -5,7 +5,7 @@ use std::fs;
 use super::{expect, wait_for_line};
 use crate::backups::backup::for_node;
 use crate::common::cluster::Node;
-use crate::common::groups::{Groups, UPPER, extension_of, key_in, rows};
+use crate::common::groups::{Groups, UPPER, key_in, rows};
 use crate::common::tool::run;
 use crate::common::{SOON, eventually, shared};
 
@@ -45,7 +45,7 @@ fn tools_do_not_take_a_new_cluster_for_the_first_group() {
 }
 
 #[test]
-fn a_lost_group_does_not_enter_again_and_is_restored_beside_a_dead_one() {
+fn a_lost_group_does_not_enter_again_and_is_restored() {
     let _shared = shared();
     let mut groups = Groups::halved([1, 1], &["--request-timeout=500"]);
     let key = key_in(UPPER, "key");
@@ -62,29 +62,10 @@ fn a_lost_group_does_not_enter_again_and_is_restored_beside_a_dead_one() {
     }
     assert_eq!(rows(&mut groups.node(1).resp()).len(), 2);
 
-    // At another address such nodes do enter, and no backup has their group.
-    let mut ghost = extension_of(&groups.first, 1, &[]);
-    ghost.start_all();
-    await_status(&[groups.node(1)], "3 groups");
-    lose_directory(&mut ghost.nodes[0]);
     lose_directory(&mut groups.second.nodes[0]);
     let (code, page, said) = for_node(&["restore", &file, "--single-group", "2"], groups.node(2));
     assert_eq!(code, Some(0), "{page}{said}");
     groups.second.start_all();
-    await_status(&[groups.node(1)], "group 2 is unconfirmed");
-    await_status(&[groups.node(1)], "nodesync slots remove");
-    let (code, out, said) = run(&format!("slots remove 3 --node {}", groups.node(1).port));
-    assert_eq!(code, Some(0), "{out}{said}");
     await_status(&[groups.node(1)], "healthy");
     expect(&mut groups.node(1).resp(), &format!("GET {key}"), r#""kept""#);
-}
-
-#[test]
-fn a_dead_group_with_slots_is_not_removed() {
-    let _shared = shared();
-    let mut groups = Groups::halved([1, 1], &["--request-timeout=500"]);
-    groups.second.nodes[0].kill();
-    let (code, _, said) = run(&format!("slots remove 2 --node {}", groups.node(1).port));
-    assert!(code != Some(0) && said.contains("group 2 is silent, and must serve"), "{said}");
-    assert_eq!(rows(&mut groups.node(1).resp()).len(), 2);
 }

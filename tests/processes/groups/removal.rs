@@ -106,13 +106,7 @@ fn the_first_group_leaves_and_the_next_one_takes_over() {
     fourth.nodes[0].kill();
     wait_for_states(&second.nodes[0], "2 serving, 4 silent");
     let (code, _, said) = run(&format!("slots remove 4 --node {}", second.nodes[0].port));
-    assert_eq!(code, Some(0), "{said}");
-    // A group that was removed in its absence learns of that.
-    fourth.start_all();
-    wait_for_states(&fourth.nodes[0], "2 serving, 4 removed");
-    wait_for_states(&second.nodes[0], "2 serving");
-    assert_filled(&mut fourth.nodes[0].resp(), &keys);
-    expect(new, "FCALL after 0", ":1");
+    assert!(code != Some(0) && said.contains("group 4 is silent, and must serve"), "{said}");
 }
 
 #[test]

@@ -14,7 +14,6 @@
 //! | `moves` | slots that move although nodes or readers are slow |
 //! | `pipelines` | messages and eventual commands between writes |
 //! | `removals` | groups that leave |
-//! | `dead_groups` | silent groups that the others remove, or must keep |
 //! | `restores` | groups and clusters that go back in time |
 //! | `admissions` | nodes that miss the entry of a group |
 //! | `cold_replies` | cold values for the clients of another group |
@@ -31,7 +30,6 @@ mod cold_replies;
 #[cfg(test)]
 mod costs;
 mod cutoffs;
-mod dead_groups;
 mod failures;
 mod joined_writes;
 mod keys;
@@ -112,9 +110,6 @@ fn run_script(stage: &mut ClusterStage, scenario: Scenario) {
         Scenario::JoinedWrites => joined_writes::join_writes(stage),
         Scenario::RemovedDecider => removals::remove_decider(stage),
         Scenario::RestoredBeforeRemoval => removals::restore_from_before_removal(stage),
-        Scenario::DeadGroup => dead_groups::remove_dead_group(stage),
-        Scenario::NeededGroup => dead_groups::keep_needed_group(stage),
-        Scenario::ReturningGroup => dead_groups::return_amid_removal(stage),
         Scenario::WaitOrder => waits::wait_in_order(stage),
         Scenario::WaitFailures => waits::wait_through_failures(stage),
         Scenario::WaitStuck => waits::wait_beside_stuck_lock(stage),

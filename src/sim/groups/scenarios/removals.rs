@@ -25,7 +25,7 @@ fn drain_first_group(stage: &mut ClusterStage) {
     stage.wait("a slot migration completes", SERVICE_MAX, holds_none);
 }
 
-pub(super) fn wait_for_removal(stage: &mut ClusterStage, places: &[usize]) {
+fn wait_for_removal(stage: &mut ClusterStage, places: &[usize]) {
     stage.wait("all groups learn of a removal", SERVICE_MAX, |stage| {
         places.iter().all(|it| stage.committed().layout(*it).is_some_and(|it| it.has_removals()))
     });

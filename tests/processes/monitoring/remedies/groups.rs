@@ -107,15 +107,6 @@ pub fn restore_the_lost_group(kind: Kind) -> Option<Ended> {
     raised.ends(groups.node(2))
 }
 
-pub fn remove_the_dead_group(kind: Kind) -> Option<Ended> {
-    let mut groups = groups(kind);
-    groups.second.nodes[0].kill();
-    let raised = Raised::at(groups.node(1), kind, "nodesync slots remove");
-    let port = groups.node(1).port.to_string();
-    raised.run("nodesync slots remove", &[("GROUP", "2"), ("NODE", &port)]);
-    raised.ends(groups.node(1))
-}
-
 pub fn start_the_group_that_the_backup_lacks(kind: Kind) -> Option<Ended> {
     let scratch = tempfile::tempdir().unwrap();
     let dir = format!("--backup-dir={}", scratch.path().display());

@@ -93,8 +93,7 @@ walk! {
     WrongCertificate: credentials::give_it_a_certificate_of_their_authority;
     ForeignNode: members::start_the_member_in_place_of_the_stranger,
         groups::restore_the_lost_group;
-    EmptyGroupDown: groups::start_the_group, groups::stop_the_removed_group,
-        groups::remove_the_dead_group;
+    EmptyGroupDown: groups::start_the_group, groups::stop_the_removed_group;
     Removed: groups::stop_the_removed_group;
     Joining: members::start_all_new_members, members::recover_the_most_complete_directory,
         members::wait_for_a_returning_member, members::mend_what_keeps_the_newcomer_out;
