@@ -159,6 +159,12 @@ pub trait Inbox: Send + Sync {
         false
     }
 
+    /// True if a write must get its result even after a long loss of the majority. A pop that
+    /// ended with `UNKNOWN` and was then committed would lose its elements.
+    fn outlasts_outages(&self) -> bool {
+        false
+    }
+
     /// The token of a client that can cancel its requests.
     fn cancel_token(&self) -> Option<&dyn CancelToken> {
         None

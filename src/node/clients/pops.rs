@@ -60,6 +60,10 @@ pub struct BlockedClients {
 }
 
 impl Inbox for BlockedClients {
+    fn outlasts_outages(&self) -> bool {
+        true
+    }
+
     fn put(&self, ticket: Ticket, answer: Answer) -> bool {
         let PopWakeups { woken, doubtful } =
             self.with(|table| table.answered(self.clock.now(), ticket, answer));

@@ -332,10 +332,14 @@ impl Shell {
         };
         let is_cancellable =
             matches!(handle, RequestHandle::Write(_)) && reply_to.inbox.cancel_token().is_some();
+        let outlasts_outages = reply_to.inbox.outlasts_outages();
         self.waiting.insert(handle, reply_to);
         self.step(now, input);
-        // Only after the step does the replica know the write, and so can cancel it.
+        // Only after the step does the replica know the write, and so can cancel or keep it.
         self.cancellable.extend(is_cancellable.then_some(handle));
+        if outlasts_outages && let RequestHandle::Write(id) = handle {
+            self.replica.keep_through_outages(id);
+        }
         handle
     }
 

@@ -8,13 +8,36 @@ use std::time::Duration;
 use nodesync_base::clock::Now;
 use nodesync_base::types::{Entry, UnixTime};
 use nodesync_groups::GroupInput;
-use nodesync_service::{PopWakeups, PopWork, ReplyTo, SharedInbox, other_proposer, own_request};
+use nodesync_service::{
+    Answer, Inbox, PopWakeups, PopWork, ReplyTo, Ticket, other_proposer, own_request,
+};
 
 use super::handle::Node;
 use super::threads::Threads;
 use crate::scheduler::short_delay;
 use crate::state::sleepers::Sleeper;
 use crate::state::{ReadOwner, SimClient, SimEvent};
+
+/// Gives an inbox the properties of a real node's blocked clients.
+struct PopInbox(Arc<dyn Inbox>);
+
+impl Inbox for PopInbox {
+    fn put(&self, ticket: Ticket, answer: Answer) -> bool {
+        self.0.put(ticket, answer)
+    }
+
+    fn wake(&self) {
+        self.0.wake();
+    }
+
+    fn is_shared(&self) -> bool {
+        true
+    }
+
+    fn outlasts_outages(&self) -> bool {
+        true
+    }
+}
 
 impl Node<'_> {
     /// The thread of a node that pops for its clients wakes up.
@@ -32,7 +55,7 @@ impl Node<'_> {
             }
             let has_asked = !requests.is_empty();
             for (ticket, request) in requests {
-                let inbox = Arc::new(SharedInbox(Arc::clone(&process.pop_inbox) as _));
+                let inbox = Arc::new(PopInbox(Arc::clone(&process.pop_inbox) as _));
                 process.shell.ask(now, request, ReplyTo { inbox, ticket, deadline: Now(u64::MAX) });
             }
             has_asked

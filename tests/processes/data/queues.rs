@@ -8,6 +8,7 @@ use std::thread::{scope, sleep};
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
+use rustix::process::Signal;
 
 use crate::common::client::{Reply, Resp, ask, request};
 use crate::common::cluster::{Cluster, Node};
@@ -72,6 +73,35 @@ fn a_client_that_leaves_while_its_loop_is_busy_takes_no_element() {
     assert_eq!(ask(&mut pusher, "RPUSH jobs kept"), Reply::Integer(1));
     (0..5).for_each(|_| assert_eq!(slow.receive().unwrap(), Reply::Integer(2_000)));
     assert_eq!(ask(&mut pusher, "BLPOP jobs 0"), texts(&["jobs", "kept"]));
+}
+
+#[test]
+fn a_pop_in_flight_loses_no_element_during_a_long_outage() {
+    let _shared = shared();
+    let cluster = Cluster::start(3, &["--request-timeout", "60000"]);
+    let [mut admin, mut staying, mut leaving] = [(); 3].map(|()| cluster.nodes[0].resp());
+    send(&mut staying, "BLPOP one 0");
+    send(&mut leaving, "BLPOP other 0");
+    has_blocked(&mut admin, 2);
+    // The pause holds the pops back until the leader is frozen.
+    assert!(ask(&mut admin, "CLIENT PAUSE 60000 WRITE").is_ok());
+    for key in ["one", "other"] {
+        assert_eq!(
+            ask(&mut cluster.nodes[2].resp(), &format!("RPUSH {key} job")).number(),
+            Some(1)
+        );
+    }
+    assert_eq!(ask(&mut admin, "LLEN other").number(), Some(1));
+    cluster.nodes[1..].iter().for_each(|node| node.signal(Signal::STOP));
+    assert!(ask(&mut admin, "CLIENT UNPAUSE").is_ok());
+
+    // This reply comes once the node has given up its other writes.
+    assert!(ask(&mut admin, "SET probe 1").error().is_some());
+    drop(leaving);
+    has_blocked(&mut admin, 1);
+    cluster.nodes[1..].iter().for_each(|node| node.signal(Signal::CONT));
+    assert_eq!(staying.receive().unwrap(), texts(&["one", "job"]));
+    assert_eq!(ask(&mut admin, "BLPOP other 20"), texts(&["other", "job"]));
 }
 
 #[test]

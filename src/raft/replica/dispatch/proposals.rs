@@ -26,6 +26,11 @@ impl Replica {
         self.pending.cancel(id.seq)
     }
 
+    /// Lets a request that a log may hold wait for its result, however long the majority is away.
+    pub fn keep_through_outages(&mut self, id: RequestId) {
+        self.pending.keep_through_outages(id.seq);
+    }
+
     /// Takes in a proposal of this node's clients.
     pub(super) fn propose(
         &mut self,

@@ -65,14 +65,14 @@ impl OutageWatch {
         debug_assert!(self.is_lasting);
         let reason = Rejected::NoQuorum;
         let grace = election_timeout * GRACE_TIMEOUTS;
-        if self.since.is_some_and(|since| now.since(since) < grace) {
-            // The requests that a log may hold still wait: a majority that returns soon brings
-            // their results.
-            let unsent = pending.refuse_unsent();
-            effects.refuse.extend(unsent.into_iter().map(|id| (id, reason.into())));
-        } else {
-            effects.refuse.extend(pending.cut_off(reason, Unknown::QuorumLost));
+        // The requests that a log may hold wait longer: a majority that returns soon brings their
+        // results.
+        if self.since.is_none_or(|since| now.since(since) >= grace) {
+            let sent = pending.give_up_sent();
+            effects.refuse.extend(sent.into_iter().map(|id| (id, Unknown::QuorumLost.into())));
         }
+        let unsent = pending.refuse_unsent();
+        effects.refuse.extend(unsent.into_iter().map(|id| (id, reason.into())));
         raft.reads_mut().refuse_forwarded(reason, effects);
     }
 

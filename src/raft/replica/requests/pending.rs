@@ -21,6 +21,8 @@ struct PendingProposal {
     sent_count: u32,
     /// The moment at which it was last sent.
     sent_at: Now,
+    /// True if it waits for its result however long the majority is away.
+    outlasts_outages: bool,
 }
 
 /// The state in which a request was cancelled.
@@ -119,8 +121,16 @@ impl PendingProposals {
     /// Adds a request that was not sent yet.
     pub fn insert(&mut self, id: RequestId, commands: Bytes) {
         self.bytes += commands.len();
-        let proposal = PendingProposal { commands, sent_count: 0, sent_at: Now(0) };
+        let proposal =
+            PendingProposal { commands, sent_count: 0, sent_at: Now(0), outlasts_outages: false };
         self.proposals.insert(id.seq, proposal);
+    }
+
+    /// Exempts the request `seq` from [`PendingProposals::give_up_sent`].
+    pub fn keep_through_outages(&mut self, seq: u64) {
+        if let Some(pending) = self.proposals.get_mut(&seq) {
+            pending.outlasts_outages = true;
+        }
     }
 
     /// True if a request waits to be sent to the present leader.
@@ -192,12 +202,20 @@ impl PendingProposals {
     /// Removes the requests that were never sent, because there will be no leader for them: they
     /// are certainly not done. The others stay, because a log may hold them.
     pub fn refuse_unsent(&mut self) -> Vec<RequestId> {
+        self.remove_all(|pending| pending.sent_count == 0)
+    }
+
+    /// Removes the sent requests whose clients wait no longer for a majority. They may be done.
+    pub fn give_up_sent(&mut self) -> Vec<RequestId> {
+        self.remove_all(|pending| pending.sent_count > 0 && !pending.outlasts_outages)
+    }
+
+    fn remove_all(&mut self, is_meant: impl Fn(&PendingProposal) -> bool) -> Vec<RequestId> {
         let node = self.node;
         let boot = self.boot;
-        let unsent = self.proposals.extract_if(.., |_, pending| pending.sent_count == 0);
-        let refused: Vec<_> = unsent.collect();
-        self.bytes -= refused.iter().map(|(_, pending)| pending.commands.len()).sum::<usize>();
-        refused.into_iter().map(|(seq, _)| RequestId { node, boot, seq }).collect()
+        let removed: Vec<_> = self.proposals.extract_if(.., |_, it| is_meant(it)).collect();
+        self.bytes -= removed.iter().map(|(_, pending)| pending.commands.len()).sum::<usize>();
+        removed.into_iter().map(|(seq, _)| RequestId { node, boot, seq }).collect()
     }
 
     /// Removes all requests, because this node does not see their results. Each comes with its
