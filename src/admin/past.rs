@@ -40,7 +40,7 @@ impl PastArgs {
     }
 
     /// The chosen state in the form of a backup: that of one `group`, or of the whole cluster.
-    /// Before the long work, `admit` gets the number of groups that the cluster has had.
+    /// `admit` gets the number of groups in that state, before their backup is written.
     pub fn open(
         &self,
         location: &Path,
@@ -52,7 +52,6 @@ impl PastArgs {
         let mut is_confirmed = self.yes;
         loop {
             let choice = Source::open(location, &query)?.choose(&query, group)?;
-            admit(choice.groups())?;
             if let Some(fork) = choice.fork() {
                 eprintln!("warning: {fork}");
                 is_confirmed = is_confirmed || input::is_confirmed("Use this history?")?;
@@ -61,7 +60,7 @@ impl PastArgs {
                 }
             }
 
-            match choice.into_backup() {
+            match choice.into_backup(admit) {
                 // The entries that were not listed look like a gap.
                 Err(failure) if !query.lists_all && failure.is_of_history() => {
                     query.lists_all = true

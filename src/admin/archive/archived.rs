@@ -74,7 +74,11 @@ impl ArchivedLog {
             // With `--at`, `reported` decides between this cluster and a later one.
             let is_choosing = query.at.is_some() && reported.is_some();
             let time = begun.chain(reported).max().unwrap_or_default();
-            is_outdated |= log.await_report(time, is_choosing)?;
+            // The nodes of a removed group are stopped, and later states do not need its log.
+            if log.may_report(time) && !log.is_removed(&logs) {
+                log.await_report(time, is_choosing)?;
+                is_outdated = true;
+            }
             // A write just before `--at` may be on its way. A lost group would never report.
             if let Some(at) = query.at.filter(|at| log.may_report(*at)) {
                 log.await_head(at, UnixTime(at.0 + UPLOAD_MS_MAX))?;
@@ -94,6 +98,18 @@ impl ArchivedLog {
         self.group() == other.group() && founded_ms(self) > founded_ms(other)
     }
 
+    /// True if the longest history of another group ends without this group. It costs a replay,
+    /// whose errors are left to the command's own replay.
+    fn is_removed(&self, logs: &[ArchivedLog]) -> bool {
+        let others = logs.iter().filter(|it| it.group() != self.group());
+        others.max_by_key(|it| it.outline.complete_until).is_some_and(|other| {
+            let mut log = ArchivedLog::of(other.catalog.clone());
+            let replay = Replay::at(&mut log, Limit::Index(other.outline.last));
+            let layout = replay.ok().and_then(|it| it.writer.store().layout());
+            layout.is_some_and(|it| it.is_removed(self.group()))
+        })
+    }
+
     /// The earliest time of a cut through this log, unless its history begins with entry 1.
     fn late_beginning(&self) -> Option<UnixTime> {
         let first = self.catalog.snapshots.first().filter(|_| self.catalog.head.after > 0)?;
@@ -107,11 +123,8 @@ impl ArchivedLog {
         is_idle && complete_until < time && is_past && now() < self.outline.idle_until()
     }
 
-    /// Waits until an idle group's head has this past `time`. False if there is no reason to wait.
-    fn await_report(&self, time: UnixTime, is_choosing: bool) -> io::Result<bool> {
-        if !self.may_report(time) {
-            return Ok(false);
-        }
+    /// Waits until an idle group's head has this past `time`.
+    fn await_report(&self, time: UnixTime, is_choosing: bool) -> io::Result<()> {
         Progress::erase();
         let LogIdentity { cluster, group, .. } = self.outline.identity;
         let deadline = self.outline.idle_until();
@@ -126,7 +139,7 @@ impl ArchivedLog {
                  --from-cluster with an id from `nodesync archive log`."
             );
         }
-        self.await_head(time, deadline).map(|()| true)
+        self.await_head(time, deadline)
     }
 
     fn await_head(&self, time: UnixTime, deadline: UnixTime) -> io::Result<()> {

@@ -6,7 +6,8 @@ use nodesync_base::clock::wall_micros;
 use nodesync_base::types::groups::Layout;
 use nodesync_base::types::{Entry, Index, Record, UnixTime, counted_keys};
 use nodesync_persistence::archive::history::{
-    CLOCK_SKEW_MS, Cut, FIRST_SKEW_MS, History, Limit, RestorePoint, flushes_in, missing_group,
+    CLOCK_SKEW_MS, Cut, FIRST_SKEW_MS, History, Limit, RestorePoint, Setback, flushes_in,
+    missing_group,
 };
 use nodesync_persistence::archive::{Note, entry_time};
 use nodesync_store::{Manifest, ManifestEntry, Snapshot};
@@ -39,6 +40,8 @@ pub struct Written {
     expired: usize,
     /// The history of each of its groups reaches this time.
     pub complete_until: UnixTime,
+    /// The archived writes that it lacks, because another history ends early.
+    pub setbacks: Vec<Setback>,
 }
 
 impl Choice {
@@ -47,11 +50,17 @@ impl Choice {
         self.logs.chunk_by(|a, b| a.outline().identity.group == b.outline().identity.group).count()
     }
 
-    /// Describes the state to the operator, and returns its backup.
-    pub fn into_backup(self) -> Result<Box<dyn Read + Send>, Failure> {
+    /// Describes the state to the operator, and returns its backup. First `admit` gets the number
+    /// of groups in that state.
+    pub fn into_backup(
+        mut self,
+        admit: &dyn Fn(usize) -> Result<(), Failure>,
+    ) -> Result<Box<dyn Read + Send>, Failure> {
         let mut file = scratch::create()?;
+        let cut = self.find_cut().map_err(Failure::history)?;
+        admit(cut.logs.len())?;
         let Written { head, report, expired, .. } =
-            self.write(&mut file).map_err(Failure::history)?;
+            self.write(cut, &mut file).map_err(Failure::history)?;
         eprintln!("{report}");
         if expired > 0 {
             eprintln!("{} of that state will expire at once.", counted_keys(expired));
@@ -62,12 +71,8 @@ impl Choice {
     }
 
     /// Writes the snapshots of the groups, one after the other.
-    pub fn write(mut self, out: &mut dyn Write) -> io::Result<Written> {
-        if let Some(loss) = self.lost_head.as_ref().filter(|_| self.point == RestorePoint::Latest) {
-            let text = format!("{loss}; so the latest state is unknown: use --at or --before");
-            return Err(io::Error::new(io::ErrorKind::InvalidData, text));
-        }
-        let Cut(shares) = self.find_cut()?;
+    pub fn write(mut self, cut: Cut, out: &mut dyn Write) -> io::Result<Written> {
+        let Cut { logs: shares, setbacks } = cut;
         let (mut entries, mut expired, mut report) = (Vec::new(), 0, self.title());
         for share in &shares {
             let snapshot = share.restore(&mut self.logs)?.detached();
@@ -103,9 +108,13 @@ impl Choice {
             })?;
             entries.extend(slots.map(|slots| ManifestEntry { group, index, slots, len }));
         }
+        for setback in &setbacks {
+            report += &format!("\n  warning: {setback}");
+        }
         let head = if entries.is_empty() { Vec::new() } else { Manifest(entries).head(None) };
         let ends = shares.iter().map(|it| self.logs[it.place].outline().presumed_until(&self.logs));
-        Ok(Written { head, report, expired, complete_until: ends.min().unwrap_or_default() })
+        let complete_until = ends.min().unwrap_or_default();
+        Ok(Written { head, report, expired, complete_until, setbacks })
     }
 
     /// A sentence on the fork, if a member has noted one.
@@ -118,17 +127,21 @@ impl Choice {
     }
 
     /// The end of each log. The time of a flush stands for the state before that flush.
-    fn find_cut(&mut self) -> io::Result<Cut> {
+    pub fn find_cut(&mut self) -> io::Result<Cut> {
+        if let Some(loss) = self.lost_head.as_ref().filter(|_| self.point == RestorePoint::Latest) {
+            let text = format!("{loss}; so the latest state is unknown: use --at or --before");
+            return Err(io::Error::new(io::ErrorKind::InvalidData, text));
+        }
         let cut = Cut::find(&mut self.logs, self.point, CLOCK_SKEW_MS)?;
         let RestorePoint::At(at) = self.point else { return Ok(cut) };
         // An idle group may yet write before a time that has not come.
-        if let Some(share) = cut.0.iter().find(|share| share.is_presumed)
+        if let Some(share) = cut.logs.iter().find(|share| share.is_presumed)
             && at.0 > wall_micros() / 1000 + FIRST_SKEW_MS
             && self.logs.iter().all(|log| log.outline().complete_until < at)
         {
             return Err(self.logs[share.place].outline().ends_early());
         }
-        for share in cut.0.iter().filter(|share| share.resolution.is_some()) {
+        for share in cut.logs.iter().filter(|share| share.resolution.is_some()) {
             let (log, Limit::Index(last)) = (&mut *self.logs[share.place], share.limit) else {
                 continue;
             };

@@ -12,7 +12,7 @@ use clap::Args;
 use nodesync_base::clock::wall_micros;
 use nodesync_base::types::{Index, UnixTime, counted};
 use nodesync_persistence::archive::history::{
-    CLOCK_SKEW_MS, History, Limit, Outline, Replay, RestorePoint,
+    CLOCK_SKEW_MS, History, Limit, Outline, Replay, RestorePoint, Setback,
 };
 
 use super::archived::is_outage;
@@ -106,7 +106,7 @@ pub fn run(args: &VerifyArgs) -> Result<(), Failure> {
     for warning in &source.warnings {
         eprintln!("warning: {warning}");
     }
-    let end = rehearse(&mut source, &unfinished, &mut faults)?;
+    let end = rehearse(&mut source, &open, &unfinished, &mut faults)?;
     // A data directory does not know for how long its node was idle.
     if faults.is_empty() && end < since && source.has_all_groups {
         let archive = args.archive.display();
@@ -119,16 +119,22 @@ pub fn run(args: &VerifyArgs) -> Result<(), Failure> {
 /// history reaches.
 fn rehearse(
     source: &mut Source,
+    reopen: &dyn Fn() -> Result<Source, Failure>,
     skipped: &BTreeSet<u64>,
     faults: &mut Vec<String>,
-) -> io::Result<UnixTime> {
+) -> Result<UnixTime, Failure> {
     let mut end = UnixTime(0);
     for cluster in source.clusters().into_iter().filter(|it| !skipped.contains(it)) {
-        let choice = source.take(cluster, RestorePoint::Latest);
+        let mut choice = source.take(cluster, RestorePoint::Latest);
         faults.extend(choice.fork());
-        match choice.write(&mut io::sink()) {
+        match choice.find_cut().and_then(|cut| choice.write(cut, &mut io::sink())) {
             Ok(written) => {
                 println!("{}", written.report);
+                if !written.setbacks.is_empty() {
+                    let later = reopen()?;
+                    let lasting = written.setbacks.iter().filter(|it| !has_caught_up(it, &later));
+                    faults.extend(lasting.map(Setback::to_string));
+                }
                 // The folder of a cluster that a restore has replaced may end at any time.
                 if written.complete_until.0 <= wall_micros() / 1000 + CLOCK_SKEW_MS {
                     end = end.max(written.complete_until);
@@ -136,11 +142,20 @@ fn rehearse(
                     eprintln!("warning: a wrong clock has dated the end of that history");
                 }
             }
-            Err(error) if is_outage(&error) => return Err(error),
+            Err(error) if is_outage(&error) => return Err(error.into()),
             Err(error) => faults.push(error.to_string()),
         }
     }
     Ok(end)
+}
+
+/// True if the short history has got its missing steps since. The folders of a running cluster are
+/// listed one after the other, and each listing may take minutes.
+fn has_caught_up(setback: &Setback, later: &Source) -> bool {
+    let mut outlines = later.logs.iter().map(|log| log.outline());
+    outlines.find(|it| it.location == setback.short.location).is_some_and(|now| {
+        now.last > setback.short.last && (now.is_idle || now.complete_until >= setback.until)
+    })
 }
 
 /// Prints the result for a sound archive, and otherwise returns all that is wrong with it.

@@ -244,6 +244,85 @@ fn no_command_waits_for_the_report_of_a_replaced_log() {
     }
 }
 
+/// Copies the folder of the resting group 1. The result puts the copy in the folder's place, as if
+/// no later upload had arrived.
+fn save_first_history(archive: &Path) -> impl FnOnce() {
+    let folder = archive.join(format!("{:016x}", catalogs(archive)[0].folder.log));
+    let aside = tempfile::tempdir().unwrap();
+    let copy = Command::new("cp").arg("-r").arg(&folder).arg(aside.path().join("copy")).status();
+    assert!(copy.unwrap().success());
+    move || {
+        fs::remove_dir_all(&folder).unwrap();
+        fs::rename(aside.path().join("copy"), folder).unwrap();
+    }
+}
+
+#[test]
+fn a_removed_group_archives_its_last_entries_and_limits_no_later_state() {
+    let (_shared, scratch) = (shared(), tempfile::tempdir().unwrap());
+    let location = scratch.path().display();
+    let archive = format!("--archive={location}");
+    let mut groups = Groups::halved([1, 1], &[&archive]);
+    let key = groups.key_of(1, "key");
+    groups.node(1).resp().set(&key, "early");
+    groups.nodes().for_each(wait_until_archived);
+    let before_removal = rfc_3339(time_after_idle_heads(scratch.path()));
+    let lose_later_uploads = save_first_history(scratch.path());
+    for step in ["drain", "remove"] {
+        let (code, _, errors) = run(&format!("slots {step} 1 --node {}", groups.node(2).port));
+        assert_eq!(code, Some(0), "{errors}");
+    }
+    let commit = groups.node(1).info_number("raft_commit_index");
+    eventually("the removal is archived", SOON, || {
+        (groups.node(1).info_number("archive_last_index") >= commit).then_some(())
+    });
+    groups.first.nodes[0].kill();
+    groups.node(2).resp().set(&key, "late");
+    let after_removal = rfc_3339(now_ms() + 1);
+    // The second wait ends clearly after that time.
+    (0..2).for_each(|_| wait_until_archived(groups.node(2)));
+    let end = groups.node(2).info_number("archive_last_index") + 1;
+    drop(groups);
+    lose_later_uploads();
+
+    for point in [String::new(), format!("--at {after_removal}"), format!("--before 2:{end}")] {
+        let lines = assert_presumes(&format!("export {archive} {point} -"), 0);
+        assert!(lines.contains("late"), "{point}: {lines}");
+    }
+    let early = exported(&format!("{archive} --at {before_removal}"));
+    assert!(early.iter().any(|line| line.contains("early")), "{early:?}");
+    assert_presumes(&format!("archive verify {location} --since {after_removal}"), 0);
+    let new = tempfile::tempdir().unwrap();
+    let restore = format!("restore 1 {archive} --dir {}", new.path().display());
+    assert_fails(&format!("{restore} --at {before_removal}"), 2, "holds 2 groups");
+    assert!(assert_presumes(&restore, 0).contains("a cluster of one group"));
+}
+
+#[test]
+fn a_history_that_takes_another_group_back_gives_a_warning_and_fails_verify() {
+    let (_shared, scratch) = (shared(), tempfile::tempdir().unwrap());
+    let location = scratch.path().display();
+    let groups = Groups::halved([1, 1], &[&format!("--archive={location}")]);
+    groups.nodes().for_each(wait_until_archived);
+    time_after_idle_heads(scratch.path());
+    let lose_later_uploads = save_first_history(scratch.path());
+    let key = groups.key_of(2, "key");
+    groups.move_slots(0..=9, 2);
+    let moved = now_ms();
+    eventually("more than moments have passed", 2 * SOON, || {
+        (now_ms() > moved + 5_500).then_some(())
+    });
+    groups.node(2).resp().set(&key, "late");
+    wait_until_archived(groups.node(2));
+    drop(groups);
+    lose_later_uploads();
+
+    let warning = "the writes of group 2 from";
+    let (code, lines, errors) = run(&format!("export --archive {location} -"));
+    assert!(code == Some(0) && !lines.contains("late") && errors.contains(warning), "{errors}");
+    assert_fails(&format!("archive verify {location}"), 65, warning);
+}
+
 #[test]
 fn an_abandoned_restore_is_no_fault_of_the_archive() {
     let (_shared, scratch) = (shared(), tempfile::tempdir().unwrap());

@@ -8,9 +8,11 @@
 //! by at most `CLOCK_SKEW_MS`. Right after the beginning of a history or a gap, the margin is
 //! `FIRST_SKEW_MS`, and an earlier point is refused. The log of an idle group may end before the
 //! wanted time. It is then cut at its end, with a warning, and the other logs move back if they
-//! rely on a step that it lacks.
+//! rely on a step that it lacks. The log of a removed group has no part in a cut at which all other
+//! groups know of the removal, so it may end at any time.
 
 use std::cmp::Reverse;
+use std::fmt;
 use std::io::{self, ErrorKind};
 
 use nodesync_base::types::groups::{GossipReport, Layout, Owner, Ownership, SlotSet};
@@ -29,6 +31,9 @@ pub const CLOCK_SKEW_MS: u64 = 30_000;
 /// Right after the beginning of a history no earlier steps are known. This margin must do there.
 pub const FIRST_SKEW_MS: u64 = 1_000;
 
+/// The histories of running groups end within this time of each other, even during a failover.
+const USUAL_SETBACK_MS: u64 = 5_000;
+
 /// A point in the past of a cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RestorePoint {
@@ -40,9 +45,27 @@ pub enum RestorePoint {
     Before(GroupId, Index),
 }
 
-/// The logs that make up a state. The one with the latest metadata comes first.
+/// A consistent state of a cluster.
 #[derive(Debug)]
-pub struct Cut(pub Vec<CutLog>);
+pub struct Cut {
+    /// The logs that make up the state. The one with the latest metadata comes first.
+    pub logs: Vec<CutLog>,
+    /// The groups that lose more than their last moments, because another history ends early.
+    pub setbacks: Vec<Setback>,
+}
+
+/// Archived writes that a [`Cut`] leaves out, because they follow a step whose cause is missing.
+#[derive(Debug)]
+pub struct Setback {
+    /// The group that loses the writes.
+    pub group: GroupId,
+    /// The time of the first entry that is left out.
+    pub from: UnixTime,
+    /// The time of the last one.
+    pub until: UnixTime,
+    /// The history that ends before the cause.
+    pub short: Outline,
+}
 
 /// One log's share in a [`Cut`].
 #[derive(Debug)]
@@ -82,6 +105,24 @@ struct Candidate {
     is_complete: bool,
     /// True if it counts as complete all the same, because its group was idle.
     is_presumed: bool,
+    /// The time of its latest entry before the target.
+    written: UnixTime,
+    /// The place of the history whose early end has moved this log back, perhaps through others.
+    limited_by: Option<usize>,
+}
+
+impl fmt::Display for Setback {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(
+            out,
+            "the writes of group {} from {} to {} are left out, because they follow a move or a \
+             transaction that another log lacks: {}",
+            self.group,
+            exact_time(self.from),
+            exact_time(self.until),
+            self.short.ends_early()
+        )
+    }
 }
 
 impl CutLog {
@@ -109,7 +150,8 @@ impl Cut {
             let outline = logs[place].outline();
             let limit = target.limit(place, outline);
             let is_presumed = matches!(limit, Limit::Time(time) if outline.is_presumed_at(time));
-            return Ok(Cut(vec![CutLog { place, limit, resolution: None, is_presumed }]));
+            let logs = vec![CutLog { place, limit, resolution: None, is_presumed }];
+            return Ok(Cut { logs, setbacks: Vec::new() });
         }
         let mut earliest = target.time.unwrap_or(logs[places[0]].outline().complete_until);
         let mut margin_ms = skew_ms;
@@ -118,30 +160,32 @@ impl Cut {
             let horizon = UnixTime(earliest.0.saturating_sub(margin_ms));
             let mut all = target.examine_all(logs, &places, horizon)?;
             target.leave_out_other_parts(&mut all);
-            if let Some(short) =
-                all.iter().find(|it| !it.is_complete && !it.is_presumed && !it.is_removed())
-            {
+            let gone = gone_groups(&all);
+            let mut needed =
+                all.iter().filter(|it| !it.is_removed() && !gone.contains(&it.group()));
+            if let Some(short) = needed.find(|it| !it.is_complete && !it.is_presumed) {
                 return Err(short.outline.ends_early());
             }
-            while let Some((at, position)) = find_step_without_cause(&all) {
-                all[at].end_before(position);
-            }
+            while undo_step_without_cause(&mut all) {}
+            let gone = gone_groups(&all);
+            all.retain(|it| !gone.contains(&it.group()));
             let times = all.iter().filter(|it| !it.is_removed()).map(|it| it.time);
             earliest = times.fold(earliest, UnixTime::min);
             // Otherwise a step before a window may have its cause after the end of another log.
             if horizon.0 == 0 || horizon.0 + skew_ms <= earliest.0 {
                 all.iter().try_for_each(|it| it.check(&all, skew_ms.min(FIRST_SKEW_MS)))?;
-                return Cut::of(&all);
+                let setbacks = all.iter().filter_map(|it| it.setback(logs)).collect();
+                return Ok(Cut { logs: Cut::resolve(&all)?, setbacks });
             }
         }
     }
 
     /// Resolves logs whose ends fit together.
-    fn of(all: &[Candidate]) -> io::Result<Cut> {
+    fn resolve(all: &[Candidate]) -> io::Result<Vec<CutLog>> {
         let is_founder = |it: &Candidate| it.log() == it.outline.identity.cluster;
         // Until it admits a second group, the first one is the whole cluster.
         if let Some(only) = all.iter().find(|it| is_founder(it) && it.layout().is_none()) {
-            return Ok(Cut(vec![only.share(Resolution::default())]));
+            return Ok(vec![only.share(Resolution::default())]);
         }
         let mut groups: Vec<_> = all.iter().filter_map(|it| Some((it, it.layout()?))).collect();
         // While the role moves, no group has it. The latest copy is as good then.
@@ -168,7 +212,7 @@ impl Cut {
             let text = format!("the groups do not agree on the owners of slots {slots} then");
             return Err(io::Error::new(ErrorKind::InvalidInput, text));
         }
-        Ok(Cut(logs))
+        Ok(logs)
     }
 }
 
@@ -249,14 +293,15 @@ impl Target {
     ) -> io::Result<Vec<Candidate>> {
         let mut all: Vec<Candidate> = Vec::new();
         for &place in places {
-            // The history of a removed group may end at any time after its removal.
+            // A group that was removed before the window needs no replay.
             let group = logs[place].outline().identity.group;
             let mut layouts = all.iter().filter_map(|it| it.window.layout_at(it.window.start));
             if !layouts.any(|layout| layout.is_removed(group)) {
                 let mut log = self.examine(place, &mut *logs[place], horizon)?;
-                if !log.is_complete && log.outline.is_presumed_at(log.time) {
-                    // It may have lost steps all the same, so examine the others from there on.
-                    (log.is_presumed, log.time) = (true, log.outline.complete_until);
+                if !log.is_complete {
+                    log.is_presumed = log.outline.is_presumed_at(log.time);
+                    // It may have lost steps, so examine the others from its end on.
+                    log.time = log.outline.complete_until;
                 }
                 all.push(log);
             }
@@ -282,7 +327,7 @@ impl Target {
         let mut window = Window::begin(&mut replay);
         window.extend(&mut replay, limit)?;
         let (last, is_complete) = (replay.index(), replay.has_reached(limit));
-        let time = self.time.unwrap_or(outline.complete_until);
+        let (time, written) = (self.time.unwrap_or(outline.complete_until), window.time());
         if self.named.is_some_and(|named| named.0 == place) {
             window.extend(&mut replay, Limit::Index(last + 1))?;
         }
@@ -298,6 +343,8 @@ impl Target {
             time,
             is_complete,
             is_presumed: false,
+            written,
+            limited_by: None,
         })
     }
 
@@ -328,6 +375,10 @@ impl Target {
 impl Candidate {
     fn log(&self) -> u64 {
         self.outline.identity.founding.id
+    }
+
+    fn group(&self) -> GroupId {
+        self.outline.identity.group
     }
 
     fn layout(&self) -> Option<&Layout> {
@@ -382,6 +433,12 @@ impl Candidate {
         missing.map_or(Ok(()), |group| Err(missing_group(layout, group)))
     }
 
+    fn setback(&self, logs: &[Box<dyn History>]) -> Option<Setback> {
+        let short = self.limited_by.filter(|_| self.time.0 + USUAL_SETBACK_MS < self.written.0)?;
+        let short = logs[short].outline().clone();
+        Some(Setback { group: self.group(), from: self.time, until: self.written, short })
+    }
+
     fn share(&self, resolution: Resolution) -> CutLog {
         CutLog {
             place: self.place,
@@ -399,16 +456,48 @@ pub fn missing_group(layout: &Layout, group: GroupId) -> io::Error {
     io::Error::new(ErrorKind::NotFound, text)
 }
 
-/// A log, and its first entry that relies on a step after the end of another log.
-fn find_step_without_cause(all: &[Candidate]) -> Option<(usize, Position)> {
+/// The groups whose removal all remaining logs have recorded before their ends.
+///
+/// A group leaves only after the others have finished each move and transaction with it. So a log
+/// with the removal has its own part of them all. One such log is not enough: another one may end
+/// before its part, and only the removed group's log then shows which steps belong together.
+fn gone_groups(all: &[Candidate]) -> Vec<GroupId> {
+    let layouts = || all.iter().filter_map(Candidate::layout);
+    let is_reported = |group: &_| layouts().any(|it| it.own != *group && it.is_removed(*group));
+    let mut gone: Vec<_> = all.iter().map(Candidate::group).filter(is_reported).collect();
+    loop {
+        let remaining: Vec<_> = layouts().filter(|it| !gone.contains(&it.own)).collect();
+        let count = gone.len();
+        gone.retain(|group| {
+            !remaining.is_empty() && remaining.iter().all(|it| it.is_removed(*group))
+        });
+        if gone.len() == count {
+            return gone;
+        }
+    }
+}
+
+/// Ends one log before its first entry that relies on a step after the end of another log. False if
+/// no log has such an entry.
+fn undo_step_without_cause(all: &mut [Candidate]) -> bool {
+    // A removed group counts again once another log has moved back before the removal.
+    let gone = gone_groups(all);
+    let remaining = || all.iter().enumerate().filter(|(_, it)| !gone.contains(&it.group()));
     // A log that a restore has replaced is no candidate. The cluster had lost its steps too.
-    let lacks_cause = |step: &&Dependency| {
-        all.iter().any(|other| other.log() == step.log && !other.window.has(step.cause, other.last))
+    let lacking_log = |step: &Dependency| {
+        let mut others = remaining().map(|(_, other)| other);
+        others.find(|other| other.log() == step.log && !other.window.has(step.cause, other.last))
     };
-    all.iter().enumerate().find_map(|(at, log)| {
+    let found = remaining().find_map(|(at, log)| {
         let mut kept = log.window.dependencies.iter().take_while(|it| it.at.index <= log.last);
-        Some((at, kept.find(lacks_cause)?.at))
-    })
+        kept.find_map(|step| Some((at, step.at, lacking_log(step)?)))
+    });
+    let Some((at, position, other)) = found else { return false };
+    let is_at_end = other.last == other.outline.last;
+    let short = if is_at_end { Some(other.place) } else { other.limited_by };
+    all[at].end_before(position);
+    all[at].limited_by = short.or(all[at].limited_by);
+    true
 }
 
 /// The report that makes a group own its arriving slots, if their source has given them.

@@ -19,7 +19,7 @@ mod replay;
 mod source;
 mod window;
 
-pub use cut::{CLOCK_SKEW_MS, Cut, CutLog, FIRST_SKEW_MS, RestorePoint, missing_group};
+pub use cut::{CLOCK_SKEW_MS, Cut, CutLog, FIRST_SKEW_MS, RestorePoint, Setback, missing_group};
 pub use entry_file::EntryFile;
 pub use replay::Replay;
 pub use source::{

@@ -102,6 +102,11 @@ impl Window {
         }
     }
 
+    /// The latest time of an entry so far.
+    pub fn time(&self) -> UnixTime {
+        self.latest.time
+    }
+
     /// The layout after this entry.
     pub fn layout_at(&self, index: Index) -> Option<&Layout> {
         self.layouts_until(index).last().map(|(_, layout)| &**layout)

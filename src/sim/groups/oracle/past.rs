@@ -117,7 +117,7 @@ impl Past {
         let failed = |error: std::io::Error| ("each past state can be restored", error.to_string());
         let Rehearsal { logs, point, skew_ms, floor, left_out } = rehearsal;
         let mut keys = BTreeMap::new();
-        for share in Cut::find(logs, *point, *skew_ms).map_err(failed)?.0 {
+        for share in Cut::find(logs, *point, *skew_ms).map_err(failed)?.logs {
             let snapshot = share.restore(logs).map_err(failed)?;
             let identity = logs[share.place].outline().identity;
             let last = snapshot.meta().index;
