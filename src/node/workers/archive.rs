@@ -16,7 +16,7 @@ use nodesync_persistence::archive::upload::{
 };
 use nodesync_persistence::archive::{LogFolder, Recipients};
 use nodesync_raft::replica::Input;
-use nodesync_service::{Answer, Declarer, Request};
+use nodesync_service::{Answer, Request};
 
 use crate::process::files::FileLogReader;
 use crate::state::archive::{Archive, ArchiveProgress};
@@ -180,11 +180,7 @@ impl LocalData for LocalMember<'_> {
     }
 
     fn recipients(&self) -> Option<Recipients> {
-        // An uploader waits until its group's copy of the metadata has its declaration. A removed
-        // group declares nothing any more, and its metadata was current at the removal.
-        let is_removed = self.shared.store.layout().is_some_and(|it| it.is_removed(it.own));
-        let declarer = Declarer { uploads: !is_removed, ..self.shared.declarer() };
-        declarer.encryption(&self.shared.cluster_view()?).as_ref().map(Recipients::of)
+        self.shared.recipients()
     }
 
     fn location(&self) -> Location {

@@ -12,7 +12,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use nodesync_base::codec::ByteForm;
-use nodesync_base::types::groups::{Group, Ownership};
+use nodesync_base::types::groups::{Group, Layout, Ownership};
 use nodesync_base::types::{
     ClusterMember, ClusterSetting, Encryption, EvictionPolicies, Level, Metadata, NodeId,
     PolicyChange, QuotaChange, Quotas, SettingDeclaration, Users, Verdict,
@@ -172,8 +172,10 @@ impl Declarer {
             ClusterSetting::Quota => !store.quotas().get().is_default(),
             ClusterSetting::EncryptTo => {
                 // A new or restored group may lack the key only because its copy of the metadata is
-                // old. Once the copy has the node's own record, it is known to be current.
-                let has_copy = store.layout().is_some_and(|layout| !layout.keeps_metadata());
+                // old. Once the copy has the node's own record, it is known to be current. A
+                // removed group gets no record any more, and its copy was current at the removal.
+                let is_copy = |it: &Layout| !it.keeps_metadata() && !it.is_removed(it.own);
+                let has_copy = store.layout().is_some_and(|layout| is_copy(&layout));
                 !store.metadata().encryption().is_default() || self.uploads && has_copy
             }
             ClusterSetting::Password => {
