@@ -28,10 +28,11 @@ use nodesync_store::slot::slot_number;
 
 use super::backup::{BackupScope, Contents, SnapshotStream};
 use super::failure::{Failure, named_nodes};
+use super::import::is_held;
 use super::info::{Info, ListedGroup};
 use super::output::write_whole;
 use super::past::PastArgs;
-use super::secret_keys::open_backup;
+use super::secret_keys::{begins_as_backup, open_backup};
 use writer::{Losses, OutputForm, RdbReader, Writer};
 
 /// The time that slots get to reach their next owner, before it is asked again.
@@ -39,6 +40,9 @@ const PAUSE: Duration = Duration::from_millis(500);
 
 /// The export fails after this many snapshots in a row without a missing slot.
 const FRUITLESS_MAX: usize = 10;
+
+const HELD_TTLS: &str = "`import --follow` holds the TTLs of some keys, so they will not expire: \
+    export again after its end, or run `nodesync import --release-ttls` after importing this file";
 
 /// The command line of `nodesync export`.
 #[derive(Debug, Args)]
@@ -98,8 +102,8 @@ pub struct ExportArgs {
 /// The length of an export is unknown in advance. This one gives it parts of 32 MiB in S3.
 const EXPECTED_LEN: u64 = 250 << 30;
 
-/// Runs the command.
-pub fn run(args: &ExportArgs) -> Result<(), Failure> {
+/// Refuses flags that contradict each other, and a target that must not be replaced.
+fn check(args: &ExportArgs) -> Result<(), Failure> {
     if args.rdb_for.is_some() && args.form != OutputForm::Rdb {
         return Err(Failure::usage("--rdb-for needs --form rdb"));
     }
@@ -113,6 +117,20 @@ pub fn run(args: &ExportArgs) -> Result<(), Failure> {
     if args.form != OutputForm::Rdb && args.file.extension().is_some_and(|it| it == "rdb") {
         eprintln!("warning: {} is not RDB without --form rdb", args.file.display());
     }
+    // The file was probably meant as the source. This also protects the file of `--backup`.
+    if begins_as_backup(&args.file) {
+        let file = args.file.display();
+        return Err(Failure::refused(format!(
+            "{file} is a backup, which an export would destroy: name another file, as in \
+             `nodesync export --backup {file} keys.jsonl`"
+        )));
+    }
+    Ok(())
+}
+
+/// Runs the command.
+pub fn run(args: &ExportArgs) -> Result<(), Failure> {
+    check(args)?;
     let source = open_source(args)?;
     let (keys, losses, contents, has_catalog) = write_whole(&args.file, EXPECTED_LEN, |out| {
         let (out, missing) = (
@@ -121,7 +139,8 @@ pub fn run(args: &ExportArgs) -> Result<(), Failure> {
         );
         let pattern = args.pattern.as_ref().map(|pattern| Glob::new(pattern.as_encoded_bytes()));
         let database = args.database.map(Database);
-        let mut export = Export { out, missing, pattern, database, losses: Losses::default() };
+        let (losses, has_held_ttls) = Default::default();
+        let mut export = Export { out, missing, pattern, database, losses, has_held_ttls };
         let mut contents = match source {
             Some((mut backup, path)) => export.write(&mut backup, path)?,
             None => {
@@ -212,6 +231,8 @@ struct Export<'a> {
     pattern: Option<Glob>,
     database: Option<Database>,
     losses: Losses,
+    /// True once the export has warned of a TTL that `import --follow` holds.
+    has_held_ttls: bool,
 }
 
 impl Export<'_> {
@@ -292,6 +313,10 @@ impl Export<'_> {
                 && self.database.is_none_or(|wanted| wanted == database)
                 && self.pattern.as_ref().is_none_or(|pattern| pattern.matches(key))
             {
+                if !self.has_held_ttls && record.deadline().is_some_and(is_held) {
+                    self.has_held_ttls = true;
+                    eprintln!("warning: {HELD_TTLS}");
+                }
                 failed = self.out.record(record, &mut self.losses).err();
             }
             failed.is_none()

@@ -11,6 +11,7 @@
 //! | `expiries` | holds expiries back while commands are repeated |
 //! | `indexes` | creates the indexes of the source |
 //! | `found` | what the source has held |
+//! | `seen_keys` | a set of keys in bounded memory |
 //! | `evictions` | counts the keys that the cluster evicts meanwhile |
 //! | `target`, `lane` | the cluster, which gets the items in batches; one connection to it |
 //! | `long` | a value that goes in parts |
@@ -33,6 +34,7 @@ mod input;
 mod lane;
 mod long;
 mod rdb_keys;
+mod seen_keys;
 mod source;
 mod target;
 
@@ -49,6 +51,7 @@ use super::servers::{Servers, SourceLoginArgs};
 use destination::Destination;
 use documents::KeyRule;
 use evictions::Evictions;
+pub use expiries::is_held;
 use found::Found;
 use source::Copying;
 use target::Target;

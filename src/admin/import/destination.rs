@@ -1,11 +1,12 @@
 //! The connections to the cluster that an import writes to, and which failures it outlasts.
 
+use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use nodesync_client::{Connection, Error, Reply};
 use nodesync_node::config::ConnectionInfo;
 
-use crate::admin::Failure;
+use crate::admin::{Failure, contents};
 
 /// A request fails if the cluster has not accepted it after this time.
 pub const RETRY_TIMEOUT: Duration = Duration::from_secs(60);
@@ -68,6 +69,14 @@ impl Destination {
             }
             error => error.into(),
         })
+    }
+
+    /// Database 0, and the others that have keys.
+    pub fn databases(&self) -> Result<BTreeSet<u32>, Failure> {
+        // After a strong read, INFO lists all databases that have keys.
+        let mut node = None;
+        self.ask_all(&mut node, 0, &[vec![b"DBSIZE".to_vec()]])?;
+        contents::databases(&self.address, node.as_mut().expect("it has just answered"))
     }
 
     /// Repeats an attempt while it is refused for now.

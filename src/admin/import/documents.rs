@@ -1,7 +1,6 @@
 //! Imports ordinary JSON objects as documents. A field of each object names its key.
 
 mod objects;
-mod seen_keys;
 
 use std::io::ErrorKind;
 
@@ -10,12 +9,12 @@ use nodesync_base::values::json::{Json, JsonRef, JsonType, ParseError};
 
 use super::found::Found;
 use super::input::Input;
+use super::seen_keys::SeenKeys;
 use super::target::Target;
 use crate::admin::Failure;
 use crate::admin::progress::Progress;
 use crate::admin::transfer::{Content, Item};
 use objects::Objects;
-use seen_keys::SeenKeys;
 
 /// After this many bad lines without a good one, the file or the field is the wrong one.
 const BAD_FIRST_LINES_MAX: u64 = 100;

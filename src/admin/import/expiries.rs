@@ -52,6 +52,11 @@ impl Shift {
     }
 }
 
+/// True if `--follow` holds this expiry of a key.
+pub fn is_held(expiry: UnixTime) -> bool {
+    Shift::KEYS.released(expiry.0).is_some()
+}
+
 /// The meaning of a time in a command.
 #[derive(Clone, Copy)]
 struct TimeForm {

@@ -5,6 +5,7 @@
 //! |---|---|
 //! | `shard` | the thread that follows one master, as its replica |
 //! | `socket` | its connection to that master |
+//! | `source_keys` | keeps the master's commands away from the cluster's other keys |
 //! | `apply` | sends the master's commands to the cluster, each at most once |
 //! | `release` | gives the keys their real expiries at the end |
 //!
@@ -16,6 +17,7 @@ mod apply;
 pub mod release;
 mod shard;
 mod socket;
+mod source_keys;
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
@@ -51,13 +53,15 @@ pub fn run(
 ) -> Result<(), Failure> {
     let servers = Servers::find(address, login.clone())?;
     let shards: Vec<Shard> = servers.shards().into_iter().map(Shard::new).collect();
-    let is_empty = is_empty(destination)?;
-    if !is_empty {
-        eprintln!("{} has keys already: those that the source lacks stay", destination.address);
+    if !is_empty(destination)? {
+        eprintln!(
+            "{} has keys already: those that the source lacks stay, also if an earlier import has \
+             brought them, until the source writes a key of the same name",
+            destination.address
+        );
     }
     let stop = AtomicBool::new(false);
-    let has_all_keys = is_empty && !servers.is_cluster();
-    let context = Context { login, destination, stop: &stop, has_all_keys };
+    let context = Context { login, destination, stop: &stop };
     let source = Source { servers: &servers, shards: &shards, context: &context };
     // Without the offsets there is no lag and no clean end, so fail before the first write.
     source.offsets()?;

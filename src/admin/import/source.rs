@@ -49,10 +49,12 @@ pub struct Copying<'a> {
     target: &'a mut Target,
     /// False once the server has turned out not to know deadlines of fields.
     knows_field_deadlines: bool,
+    /// True if the server answers PEXPIRETIME; `None` until there is a key to try it with.
+    has_expiretime: Option<bool>,
     found: &'a mut Found,
 }
 
-/// What PTTL says of a key.
+/// What PEXPIRETIME or PTTL says of a key.
 enum Expiry {
     /// The key has expired or was deleted since its value was read.
     Gone,
@@ -76,7 +78,14 @@ impl<'a> Copying<'a> {
         target: &'a mut Target,
         found: &'a mut Found,
     ) -> Copying<'a> {
-        Copying { address, source, target, knows_field_deadlines: true, found }
+        Copying {
+            address,
+            source,
+            target,
+            knows_field_deadlines: true,
+            has_expiretime: None,
+            found,
+        }
     }
 
     /// Copies each database into the one with its number.
@@ -98,7 +107,11 @@ impl<'a> Copying<'a> {
         loop {
             let page = self.ask(&[&b"SCAN"[..], &cursor, b"COUNT", b"512"])?;
             let (next, keys) = self.page(page)?;
-            let keys = keys.into_iter().map(|key| self.bulk(key)).collect::<Result<_, _>>()?;
+            let keys = keys.into_iter().map(|key| self.bulk(key)).collect::<Result<Vec<_>, _>>()?;
+            if let (None, Some(key)) = (self.has_expiretime, keys.first()) {
+                let replies = self.ask_all(&[words("PEXPIRETIME", key)])?;
+                self.has_expiretime = Some(matches!(replies[..], [Reply::Integer(_)]));
+            }
             let others = self.copy_texts(keys, "GET", |text| Ok(Content::Text(text.to_vec())))?;
             self.copy_others(&others)?;
             if next == b"0" {
@@ -168,7 +181,7 @@ impl<'a> Copying<'a> {
         command: &str,
         convert: fn(&[u8]) -> Result<Content, String>,
     ) -> Result<Vec<Key>, Failure> {
-        let ask = |key: &Key| [words(command, key), words("PTTL", key)];
+        let ask = |key: &Key| [words(command, key), self.expiry_request(key)];
         let replies = self.ask_all(&keys.iter().flat_map(ask).collect::<Vec<_>>())?;
         let (mut others, asked_at) = (Vec::new(), now());
         for (key, answers) in keys.into_iter().zip(replies.chunks(2)) {
@@ -239,7 +252,7 @@ impl<'a> Copying<'a> {
 
     /// Copies an object by DUMP. False if the server has another format than NodeSync, or refuses.
     fn copy_dumped(&mut self, key: &Key) -> Result<bool, Failure> {
-        let replies = self.ask_all(&[words("DUMP", key), words("PTTL", key)])?;
+        let replies = self.ask_all(&[words("DUMP", key), self.expiry_request(key)])?;
         let [Reply::Bulk(payload), left] = &replies[..] else {
             // Nil: the key was deleted or has expired meanwhile.
             return Ok(replies.first() == Some(&Reply::Nil));
@@ -279,7 +292,7 @@ impl<'a> Copying<'a> {
             };
             let mut all = words(name, key);
             all.extend(options.iter().map(|word| word.as_bytes().to_vec()));
-            [all, words("PTTL", key)]
+            [all, self.expiry_request(key)]
         };
         let replies = self.ask_all(&keys.iter().flat_map(all).collect::<Vec<_>>())?;
         let (mut replies, mut found, mut lefts) = (replies.into_iter(), Vec::new(), Vec::new());
@@ -416,7 +429,7 @@ impl<'a> Copying<'a> {
     /// The expiry of the watched key, or `None` if the key has changed.
     fn end_watch(&mut self, key: &Key) -> Result<Option<Expiry>, Failure> {
         self.ask(&["MULTI"])?;
-        self.ask(&[b"PTTL", &key[..]])?;
+        self.ask(&self.expiry_request(key))?;
         match self.ask(&["EXEC"])? {
             Reply::Array(left) if left.len() == 1 => self.expiry(&left[0], now()).map(Some),
             Reply::Nil => Ok(None),
@@ -424,13 +437,22 @@ impl<'a> Copying<'a> {
         }
     }
 
-    /// Reads a reply to PTTL that came at `asked_at`. Only -1 means that the key never expires.
+    /// The request for a key's expiry. Before Redis 7 there is only PTTL, whose result is off by
+    /// the time that its reply takes.
+    fn expiry_request(&self, key: &[u8]) -> Vec<Vec<u8>> {
+        words(if self.has_expiretime == Some(true) { "PEXPIRETIME" } else { "PTTL" }, key)
+    }
+
+    /// Reads the reply to that request, which came at `asked_at`. Only -1 means no expiry.
     fn expiry(&self, left: &Reply, asked_at: UnixTime) -> Result<Expiry, Failure> {
         match *left {
             Reply::Integer(-2) => Ok(Expiry::Gone),
             Reply::Integer(-1) => Ok(Expiry::Live(None)),
-            Reply::Integer(left @ 0..) => {
-                Ok(Expiry::Live(Some(UnixTime(asked_at.0 + left.cast_unsigned()))))
+            Reply::Integer(millis @ 0..) => {
+                let base = if self.has_expiretime == Some(true) { 0 } else { asked_at.0 };
+                // The delay of a reply to PTTL must not push the latest expiry out of range.
+                let at = millis.saturating_add_unsigned(base);
+                Ok(Expiry::Live(Some(UnixTime(at.cast_unsigned()))))
             }
             Reply::Error(ref text) => Err(self.refused(text)),
             _ => Err(self.strange()),

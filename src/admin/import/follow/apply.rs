@@ -14,7 +14,7 @@ use crate::admin::import::found::excerpt;
 use crate::admin::reply::items;
 
 /// One command, or those of a transaction. Never empty.
-type Unit = Vec<Command>;
+pub type Unit = Vec<Command>;
 
 /// The connection to the cluster.
 pub struct Applier<'a> {

@@ -5,10 +5,10 @@
 
 use nodesync_client::{Connection, Reply};
 
+use crate::admin::Failure;
 use crate::admin::import::destination::Destination;
 use crate::admin::import::expiries::{Held, Shift};
 use crate::admin::reply::{items, number, page, strings};
-use crate::admin::{Failure, contents};
 
 /// What to do if the release has not run to its end.
 pub const REMEDY: &str = "keys do not expire until `nodesync import --release-ttls` has run";
@@ -26,7 +26,12 @@ pub fn run(destination: &Destination, held: Held) -> Result<(), Failure> {
 
 /// Releases what a killed import may have held, also one of an earlier version.
 pub fn run_after_kill(destination: &Destination) -> Result<(), Failure> {
-    release_all(destination, Held::Fields, &[Shift::KEYS, Shift::FIELDS])
+    release_all(destination, Held::Fields, &[Shift::KEYS, Shift::FIELDS])?;
+    eprintln!(
+        "before another --follow, delete the imported keys: it would leave those that the source \
+         has deleted meanwhile"
+    );
+    Ok(())
 }
 
 fn release_all(destination: &Destination, held: Held, key_shifts: &[Shift]) -> Result<(), Failure> {
@@ -34,12 +39,8 @@ fn release_all(destination: &Destination, held: Held, key_shifts: &[Shift]) -> R
         return Ok(());
     }
     let release = || {
-        let mut zero = Release { destination, connection: None, database: 0, key_shifts };
-        // After a strong read, INFO lists all databases that have keys.
-        zero.ask_all(&[words(&[b"DBSIZE"])])?;
-        let node = zero.connection.as_mut().expect("it has just answered");
         let mut count = 0;
-        for database in contents::databases(&destination.address, node)? {
+        for database in destination.databases()? {
             count += Release { destination, connection: None, database, key_shifts }.run(held)?;
         }
         Ok(count)

@@ -10,8 +10,9 @@ use nodesync_client::Options;
 use nodesync_protocol::psync::{self, Command, CommandStream, Link, Position, Resync};
 use parking_lot::Mutex;
 
-use super::apply::Applier;
+use super::apply::Unit;
 use super::socket::Socket;
+use super::source_keys::{SourceKeys, is_on_all_keys};
 use crate::admin::Failure;
 use crate::admin::import::destination::{Destination, PAUSE, RETRY_TIMEOUT};
 use crate::admin::import::expiries::{Held, hold_command, hold_item};
@@ -33,8 +34,6 @@ pub struct Context<'a> {
     pub login: &'a Options,
     pub destination: &'a Destination,
     pub stop: &'a AtomicBool,
-    /// True if all keys of the cluster come from one master, so that its FLUSHALL may be repeated.
-    pub has_all_keys: bool,
 }
 
 impl Context<'_> {
@@ -74,15 +73,15 @@ impl Shard {
 
     /// Follows the master until the import stops.
     pub fn follow(&self, context: &Context<'_>) -> Result<(), Failure> {
-        let (mut link, mut position, mut database) = match self.copy(context) {
+        let mut keys = SourceKeys::new(context.destination);
+        let (mut link, mut position, mut database) = match self.copy(&mut keys, context) {
             // Whoever has stopped the import reports why.
             Err(_) if context.is_stopping() => return Ok(()),
             copied => copied?,
         };
-        let mut applier = Applier::new(context.destination);
         loop {
             let mut stream = CommandStream::new(position.offset, database);
-            let lost = self.repeat(&mut link, &mut stream, &mut applier, context)?;
+            let lost = self.repeat(&mut link, &mut stream, &mut keys)?;
             (position.offset, database) = (stream.offset(), stream.database());
             match self.reconnect(&position, &lost, context)? {
                 Some(linked) => (link, position) = linked,
@@ -104,6 +103,7 @@ impl Shard {
     /// Imports the full copy. Returns the link, and the position and database of its stream.
     fn copy<'a>(
         &self,
+        keys: &mut SourceKeys<'_>,
         context: &Context<'a>,
     ) -> Result<(Link<Socket<'a>>, Position, u32), Failure> {
         let address = self.address();
@@ -122,6 +122,7 @@ impl Shard {
                 let mut state = self.state.lock();
                 (state.held, state.keys) = (state.held.max(held), found.keys);
                 drop(state);
+                keys.insert((database, &item.key))?;
                 found.import(target, database, &item)
             },
         );
@@ -142,8 +143,7 @@ impl Shard {
         &self,
         link: &mut Link<Socket<'_>>,
         stream: &mut CommandStream,
-        applier: &mut Applier<'_>,
-        context: &Context<'_>,
+        keys: &mut SourceKeys<'_>,
     ) -> Result<io::Error, Failure> {
         link.socket_mut().is_blocking = false;
         let mut ack_at = Instant::now();
@@ -155,13 +155,10 @@ impl Shard {
                 wants_ack |= unit.wants_ack;
                 // Messages are no data, and Sentinel publishes some all the time.
                 unit.commands.retain(|it| !it.is(0, "publish") && !it.is(0, "spublish"));
-                unit.commands.iter_mut().try_for_each(|it| self.adapt(it, context))?;
-                // FT.DROPINDEX DD comes as a transaction, which no cluster of several groups takes.
-                let drop = unit.commands.pop_if(|last| last.is(0, "ft.dropindex"));
-                units.extend(Some(unit.commands).filter(|commands| !commands.is_empty()));
-                units.extend(drop.map(|drop| vec![drop]));
+                unit.commands.iter_mut().try_for_each(|it| self.adapt(it))?;
+                add_units(unit.commands, &mut units);
             }
-            applier.apply(&units)?;
+            keys.apply(&units)?;
             let mut state = self.state.lock();
             state.commands += units.iter().map(|commands| commands.len() as u64).sum::<u64>();
             state.applied = Some(stream.offset());
@@ -179,21 +176,13 @@ impl Shard {
     }
 
     /// Makes a command of the master fit for the cluster, or fails if it cannot be repeated there.
-    fn adapt(&self, command: &mut Command, context: &Context<'_>) -> Result<(), Failure> {
-        let refused = |why| {
-            Err(Failure::refused(format!(
-                "{} has sent {}: {why}",
-                self.address(),
-                excerpt(command)
-            )))
-        };
+    fn adapt(&self, command: &mut Command) -> Result<(), Failure> {
         // Valkey also sends CLUSTER SETSLOT to its replicas, before the first key moves.
         if command.is_migration || command.is(0, "cluster") {
-            return refused("slots are moving");
-        }
-        let is_on_all_keys = ["flushall", "flushdb", "swapdb"].iter().any(|it| command.is(0, it));
-        if is_on_all_keys && !context.has_all_keys {
-            return refused("it would also reach keys that do not come from this master");
+            let (address, command) = (self.address(), excerpt(command));
+            return Err(Failure::refused(format!(
+                "{address} has sent {command}: slots are moving"
+            )));
         }
         // Each master of a Redis Cluster sends the same libraries.
         if command.is(0, "function") && command.words.len() == 3 && command.is(1, "load") {
@@ -240,6 +229,19 @@ impl Shard {
             }
         }
         Ok(None)
+    }
+}
+
+/// Appends the commands of a transaction as one unit, or as several if some must go alone.
+fn add_units(commands: Vec<Command>, units: &mut Vec<Unit>) {
+    // FT.DROPINDEX DD comes as a transaction, which no cluster of several groups takes.
+    let goes_alone = |command: &Command| command.is(0, "ft.dropindex") || is_on_all_keys(command);
+    let first = units.len();
+    for command in commands {
+        match units[first..].last_mut() {
+            Some(unit) if !goes_alone(&unit[0]) && !goes_alone(&command) => unit.push(command),
+            _ => units.push(vec![command]),
+        }
     }
 }
 

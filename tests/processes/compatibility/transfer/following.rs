@@ -264,6 +264,61 @@ fn following_stops_at_a_gap_and_at_a_write_that_it_must_not_or_cannot_repeat() {
 }
 
 #[test]
+fn no_command_reaches_a_key_that_another_client_has_written_since_the_start() {
+    let _shared = shared();
+    let Some(redis) = Redis::start(&AT_ONCE) else { return };
+    let cluster = empty_cluster(1, &[]);
+    let (port, node) = (cluster.nodes[0].port, &mut cluster.nodes[0].resp());
+    for write in ["FLUSHDB", "FLUSHALL", "SWAPDB 1 0", "SUNIONSTORE union copied own"] {
+        say(&mut redis.resp(), "FLUSHALL, SADD copied 1, SET own 1");
+        say(node, "FLUSHALL");
+        let following = Following::start(redis.port.number, port, "");
+        // A name that the source has given up is free for other clients.
+        redis.call("DEL own");
+        eventually("the deletion", SOON, || node.get("own").is_none().then_some(()));
+        say(node, "SADD own 2");
+        redis.call(write);
+        following.assert_ends(1, "do not come from this master, such as own in database 0");
+        assert_eq!(ask(node, "SCARD own"), Reply::Integer(1), "{write}");
+    }
+}
+
+#[test]
+fn flushes_and_swaps_are_repeated_if_their_databases_have_only_keys_of_the_source() {
+    let _shared = shared();
+    let Some(redis) = Redis::start(&AT_ONCE) else { return };
+    let cluster = empty_cluster(1, &[]);
+    let (port, node) = (cluster.nodes[0].port, &mut cluster.nodes[0].resp());
+    redis.call("DEBUG POPULATE 5000");
+    say(node, "FT.CREATE index SCHEMA name TEXT");
+    let following = Following::start(redis.port.number, port, "");
+    let writes = "MOVE key:1 1, COPY key:2 copy DB 2, RENAME key:3 renamed, SWAPDB 0 3, FLUSHALL, \
+                  RPUSH list a, SWAPDB 0 1, RPUSH list b, SELECT 1, RPUSH list c, SWAPDB 1 1, \
+                  SELECT 2, MULTI, SET gone 1, FLUSHDB, INCR count, EXEC";
+    say(&mut redis.resp(), writes);
+    following.end();
+    assert_equal(port, redis.port.number);
+    assert_eq!(ask(node, "FT._LIST").items().len(), 0);
+}
+
+#[test]
+fn a_key_that_the_source_creates_replaces_the_key_of_the_cluster() {
+    let _shared = shared();
+    let Some(redis) = Redis::start(&AT_ONCE) else { return };
+    let cluster = empty_cluster(1, &[]);
+    let (port, node) = (cluster.nodes[0].port, &mut cluster.nodes[0].resp());
+    let own = "RPUSH jobs a b, SET n 100 EX 9000, SELECT 1, SET moved old, SET copy old, SELECT 0";
+    say(node, own);
+    let following = Following::start(redis.port.number, port, "");
+    say(node, "SADD later old");
+    let writes = "RPUSH jobs c, MULTI, INCR n, INCR n, EXEC, SADD later new, SET moved new, \
+                  COPY moved copy DB 1, MOVE moved 1";
+    say(&mut redis.resp(), writes);
+    following.end();
+    assert_equal(port, redis.port.number);
+}
+
+#[test]
 fn following_changes_no_distant_expiry_of_the_source_or_of_the_cluster() {
     let _shared = shared();
     let Some(redis) = Redis::start(&AT_ONCE) else { return };
@@ -312,9 +367,14 @@ fn a_source_may_have_a_user_and_tls_and_a_killed_import_can_be_cleaned_up() {
     drop(Following::start(tls_port.number, port, &login("from")));
     let compare = format!("compare --node {port} --with {number} {}", login("with"));
     assert_ends(&compare, 1, &["expiring: expires "]);
+    assert_ends(&format!("export --node {port} -"), 0, &["`import --follow` holds the TTLs"]);
     for count in [1, 0] {
         let released = format!("released {count} TTLs");
-        assert_ends(&format!("import --node {port} --release-ttls"), 0, &[&released]);
+        assert_ends(
+            &format!("import --node {port} --release-ttls"),
+            0,
+            &[&released, "delete the imported keys"],
+        );
     }
     assert_ends(&compare, 0, &["equal: 1 key "]);
 }

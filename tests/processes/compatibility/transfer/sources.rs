@@ -116,12 +116,13 @@ fn a_key_whose_expiry_is_not_known_is_not_imported_for_ever() {
     let _shared = shared();
     // With DECR in the place of PTTL, a key with the value -1 seems to expire right after its GET.
     let renamed = ["--rename-command", "PTTL", "", "--rename-command", "DECR", "PTTL"];
+    let renamed = [&renamed[..], &["--rename-command", "PEXPIRETIME", ""]].concat();
     let (Some(redis), Some(expiring)) = (Redis::start(&[]), Redis::start(&renamed)) else { return };
     let cluster = empty_cluster(&[]);
     let node = &cluster.nodes[0];
     expiring.call("SET gone -1");
     assert_import(&expiring, node, 0, "imported 0 of 0 keys");
-    redis.call("ACL SETUSER default -pttl");
+    redis.call("ACL SETUSER default -pttl -pexpiretime");
     for command in ["SET key 1", "RPUSH key 1", "XADD key * a 1"] {
         redis.call(command);
         redis.call("EXPIRE key 9000");
@@ -129,6 +130,25 @@ fn a_key_whose_expiry_is_not_known_is_not_imported_for_ever() {
         redis.call("DEL key");
     }
     assert_eq!(ask(&mut node.resp(), "DBSIZE"), Reply::Integer(0));
+}
+
+#[test]
+fn expiries_are_exact_and_the_latest_one_is_imported_by_pttl_too() {
+    let _shared = shared();
+    let Some(redis) = Redis::start(&[]) else { return };
+    let cluster = empty_cluster(&[]);
+    let (node, latest) = (&cluster.nodes[0], i64::MAX - 1);
+    let expiries = [("string", latest), ("list", 4_000_000_000_001), ("stream", 4_000_000_000_002)];
+    for line in ["SET string 1", "RPUSH list 1", "XADD stream * a 1"] {
+        redis.call(line);
+    }
+    expiries.iter().for_each(|(key, at)| _ = redis.call(&format!("PEXPIREAT {key} {at}")));
+    assert_import(&redis, node, 0, "imported 3 of 3 keys");
+    for (key, at) in expiries {
+        assert_eq!(ask(&mut node.resp(), &format!("PEXPIRETIME {key}")), Reply::Integer(at));
+    }
+    redis.call("ACL SETUSER default -pexpiretime");
+    assert_import(&redis, node, 0, "imported 3 of 3 keys");
 }
 
 #[test]
