@@ -27,10 +27,11 @@ pub fn preload(config: &mut Config) -> Result<(), Fatal> {
     let Some(source) = survey(config).map_err(Fatal::Config)?.load else {
         if let Some(source) = config.process.preload().filter(|it| it.exists()) {
             let (source, dir) = (source.display(), config.dir.display());
+            // Advise no import: the file is usually older, and would overwrite the node's keys.
             log::warn!(
                 target: "NodeSync",
-                "{source} is not loaded, because {dir} has data already: move the file away, or \
-                 add its keys by `nodesync import`"
+                "{source} is not loaded, because {dir} has data already, which may be newer. Only \
+                 a new single node loads a file"
             );
         }
         return Ok(());

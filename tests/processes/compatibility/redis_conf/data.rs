@@ -38,6 +38,7 @@ fn a_new_node_loads_the_file_that_redis_would_load_and_only_once() {
                 cluster.nodes[0].stop();
             }
             assert_eq!(cluster.nodes[0].log().matches("is not loaded").count(), 1);
+            assert!(cluster.nodes[0].log().contains("has data already, which may be newer"));
         }
         assert!(clusters[1].nodes[0].log().contains("the data of another port"));
     }
