@@ -8,8 +8,8 @@
 //! In a cluster of several groups the node collects the snapshots of all groups at one instant
 //! (`groups/backup`). With `--single-group`, or below feature level 8, it sends its own.
 //!
-//! Not included: eventual writes that are not in the log yet, which are those of the last
-//! milliseconds.
+//! Not included: eventual writes that are not in the log yet. With a quorum these are the writes of
+//! the last milliseconds. Without one they are those of the whole outage, so `--stale` warns.
 
 use std::collections::VecDeque;
 use std::io::{self, IsTerminal, Read, Write};
@@ -47,6 +47,10 @@ const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(600);
 /// The number of bytes after which the progress on the terminal is updated.
 const PROGRESS_BYTES: u64 = 4 << 20;
 
+/// Words that a user may take for subcommands. They are valid names of files, too.
+const LIKELY_SUBCOMMANDS: [&str; 10] =
+    ["check", "create", "delete", "info", "list", "ls", "restore", "show", "status", "verify"];
+
 /// The command line of `nodesync backup`.
 #[derive(Debug, Args)]
 #[command(args_conflicts_with_subcommands = true, subcommand_negates_reqs = true)]
@@ -62,7 +66,8 @@ pub struct BackupArgs {
     #[arg(required = true)]
     file: Option<PathBuf>,
 
-    /// Back up this node's state without a quorum; it may lack the latest writes
+    /// Back up this node's state without a quorum; it lacks the eventual writes of the outage, and
+    /// may lack the latest strong ones
     #[arg(long)]
     stale: bool,
 
@@ -100,6 +105,12 @@ pub fn run(args: BackupArgs) -> Result<(), Failure> {
     let recipients = encrypt_to.as_deref().unwrap_or_default().parse::<Recipients>();
     let recipients = recipients.map_err(|it| Failure::config(format!("--encrypt-to: {it}")))?;
     let file = file.expect("clap requires it without a subcommand");
+    if let Some(word) = file.to_str().filter(|word| LIKELY_SUBCOMMANDS.contains(word)) {
+        eprintln!(
+            "note: `{word}` is no subcommand, so it names the file of a new backup. To read a \
+             backup, use `nodesync backup inspect FILE` or `nodesync restore FILE`"
+        );
+    }
     let info = named_nodes(&connection)?;
     let scope = match (stale, single_group) {
         (true, _) => BackupScope::Node,
@@ -130,7 +141,23 @@ pub fn run(args: BackupArgs) -> Result<(), Failure> {
     };
     eprintln!("{now}: backup of {keys}, {bytes} bytes, {extent}");
     contents.caveats().iter().for_each(|caveats| eprintln!("{caveats}"));
+    if stale {
+        warn_of_eventual_writes(stream.unlogged_keys);
+    }
     Ok(())
+}
+
+/// Says what a backup lacks, because a snapshot holds only the writes in the log.
+fn warn_of_eventual_writes(unlogged_keys: Option<u64>) {
+    let writes = match unlogged_keys {
+        Some(0) => return,
+        Some(count) => format!("the eventual writes to {}", counted_keys(count)),
+        None => "any eventual writes".into(),
+    };
+    eprintln!(
+        "warning: this backup lacks {writes} that still wait for a majority. Keep the node's data \
+         directory: they enter the log when a majority returns, and `nodesync recover` keeps them"
+    );
 }
 
 /// Warns of a backup in plain text, or refuses it. `given` is the value of `--encrypt-to`.
@@ -154,8 +181,8 @@ fn check_plain_text(given: Option<&Encryption>, cluster: &Encryption) -> Result<
 }
 
 /// The keys that the node encrypts to. A user who may ask neither way learns of none.
-fn encryption_of(client: &mut Connection) -> Result<Encryption, Failure> {
-    if let Some(keys) = Info::ask(client)?.unwrap_or_default().field("encrypt_to") {
+fn encryption_of(client: &mut Connection, info: &Info) -> Result<Encryption, Failure> {
+    if let Some(keys) = info.field("encrypt_to") {
         return Ok(Encryption::of(keys));
     }
     // Before 0.5.0 the keys were a setting of each node.
@@ -336,6 +363,9 @@ pub struct SnapshotStream {
     pub is_cluster: bool,
     /// The keys of its cluster. The stream itself is plain text.
     encryption: Encryption,
+    /// The keys whose eventual writes were not in the log before the snapshot; `None` if the user
+    /// may not call INFO.
+    unlogged_keys: Option<u64>,
     total: u64,
     received: u64,
     /// The bytes that are received and not read yet.
@@ -353,12 +383,14 @@ impl SnapshotStream {
     ) -> Result<SnapshotStream, Failure> {
         let mut client = Connection::connect(from, options).map_err(Failure::connection(from))?;
         let is_current = scope != BackupScope::Node && catch_up(&mut client)?;
-        let encryption = encryption_of(&mut client)?;
+        let info = Info::ask(&mut client)?.unwrap_or_default();
+        let encryption = encryption_of(&mut client, &info)?;
         let (total, is_cluster) = prepare(&mut client, scope)?;
         Ok(SnapshotStream {
             is_current,
             is_cluster,
             encryption,
+            unlogged_keys: info.field("eventual_overlaid_keys").and_then(|it| it.parse().ok()),
             ..SnapshotStream::new(client, total)?
         })
     }
@@ -372,6 +404,7 @@ impl SnapshotStream {
             is_current,
             is_cluster,
             encryption: Encryption::Unset,
+            unlogged_keys: None,
             total,
             received,
             piece,

@@ -1,5 +1,6 @@
 //! `nodesync check`: reads the directories of stopped nodes, verifies every checksum, and says what
-//! they hold. It changes nothing. A file counts as a backup.
+//! they hold. It changes nothing. A file counts as a backup. Another folder stands for the data
+//! directories and backups in it.
 //!
 //! The verdict is that of a start with the node's usual settings: both ask [`Findings::judge`].
 
@@ -9,15 +10,16 @@ use std::sync::Arc;
 
 use clap::Args;
 use nodesync_base::types::{Members, Record, counted, counted_keys};
+use nodesync_node::config::DATA_DIRS;
 use nodesync_node::{Findings, load_error};
 use nodesync_persistence::archive::{LogFolder, objects};
 use nodesync_persistence::{LoadError, find_unreadable, mendable_outline, verify};
 use nodesync_raft::replica::{Standing, members_by};
-use nodesync_raft::wal::{Crashes, FileDisk, PreloadMark, Survey, WalError};
+use nodesync_raft::wal::{Crashes, FileDisk, PreloadMark, Survey, UNFINISHED, WalError};
 use nodesync_store::Summary;
 
 use super::log_listing::LogListing;
-use super::secret_keys::SecretKeys;
+use super::secret_keys::{SecretKeys, begins_as_backup};
 use super::survivor::Survivor;
 use super::{Failure, backup, spill};
 
@@ -30,7 +32,8 @@ const KEYS_SHOWN_MAX: usize = 10;
 /// The command line of `nodesync check`.
 #[derive(Debug, Args)]
 pub struct CheckArgs {
-    /// Data directories of stopped nodes, or backups; of several, it names the most complete
+    /// Data directories of stopped nodes, backups, or folders of them; of several, it names the
+    /// most complete
     #[arg(required = true)]
     dirs: Vec<PathBuf>,
 
@@ -42,7 +45,12 @@ pub struct CheckArgs {
 pub fn run(args: &CheckArgs) -> Result<(), Failure> {
     let (mut sound, mut failure, mut remedy) = (Vec::new(), None, None);
     let keys = args.keys.read()?;
-    for dir in &args.dirs {
+    let or_itself = |path: &PathBuf| match found_in(path) {
+        found if found.is_empty() => vec![path.clone()],
+        found => found,
+    };
+    let dirs: Vec<PathBuf> = args.dirs.iter().flat_map(or_itself).collect();
+    for dir in &dirs {
         let described = if is_backup(dir) {
             backup::describe(dir, &keys).map(|()| None)
         } else {
@@ -56,22 +64,48 @@ pub fn run(args: &CheckArgs) -> Result<(), Failure> {
             }
         }
     }
-    if args.dirs.iter().filter(|dir| !is_backup(dir)).count() > 1 {
-        println!(
-            "{}",
-            if sound.is_empty() { compare_damaged(&args.dirs) } else { compare(&sound) }
-        );
+    if dirs.iter().filter(|dir| !is_backup(dir)).count() > 1 {
+        println!("{}", if sound.is_empty() { compare_damaged(&dirs) } else { compare(&sound) });
     }
     if let Some(remedy) = remedy.filter(|_| failure.is_none()) {
         return Err(Failure::data(remedy));
     }
-    let what = if args.dirs.iter().any(|dir| is_backup(dir)) {
-        "backup or directory"
-    } else {
-        "directory"
-    };
+    let what =
+        if dirs.iter().any(|dir| is_backup(dir)) { "backup or directory" } else { "directory" };
     let text = |failed: Failure| Failure { text: format!("a {what} cannot be used"), ..failed };
     failure.map_or(Ok(()), |failed| Err(text(failed)))
+}
+
+/// The data directories and backups in a folder that is neither a node's nor an archive.
+fn found_in(folder: &Path) -> Vec<PathBuf> {
+    if !is_unused(folder) || is_archive(folder) {
+        return Vec::new();
+    }
+    let entries = folder.read_dir().into_iter().flatten().flatten();
+    let mut found = Vec::new();
+    for entry in entries {
+        let (path, name) = (entry.path(), entry.file_name());
+        let name = name.to_string_lossy();
+        let is_wanted = if path.is_dir() {
+            // A directory that cannot be read may be a node's, except the one of a new volume.
+            name != "lost+found" && !is_unused(&path)
+        } else {
+            // Only the name shows a backup that has lost its beginning.
+            name.ends_with(".backup") || !name.ends_with(UNFINISHED) && begins_as_backup(&path)
+        };
+        if is_wanted {
+            found.push(path);
+        } else if name == DATA_DIRS {
+            found.extend(found_in(&path));
+        }
+    }
+    found.sort();
+    found
+}
+
+/// True for a directory that can be read, and that no node has used.
+fn is_unused(dir: &Path) -> bool {
+    dir.is_dir() && matches!(Survey::of(dir), Ok(None)) && !PreloadMark(dir).path().exists()
 }
 
 fn is_backup(path: &Path) -> bool {
@@ -199,6 +233,7 @@ fn describe(dir: &Path, remedy: &mut Option<&str>) -> Result<Option<Survivor>, F
             return Err(Failure::usage("this is an archive: `nodesync archive verify` checks it"));
         }
         println!("{}: can start; no node has used it yet", dir.display());
+        println!("  It holds no data directory and no backup, so nothing was verified.");
         return Ok(None);
     };
     *remedy = remedy.or(damage.remedy());

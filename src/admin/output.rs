@@ -5,6 +5,7 @@ use std::io::{self, BufWriter, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
+use nodesync_node::is_file_of_node;
 use nodesync_persistence::archive::objects;
 
 use super::Failure;
@@ -34,6 +35,10 @@ pub fn write_whole<T>(
         let written = write(&mut upload)?;
         upload.finish()?;
         return Ok(written);
+    }
+    if is_file_of_node(path) {
+        let text = "a node uses this name in its data directory: choose another file";
+        return Err(Failure::refused(format!("{}: {text}", path.display())));
     }
     let mut name = path.as_os_str().to_owned();
     name.push(".part");

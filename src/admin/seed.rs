@@ -204,7 +204,10 @@ pub fn next_steps(config: &Config, founding: Founding, group: Option<GroupId>) -
         );
     }
     if peers.is_empty() {
-        return start;
+        return format!(
+            "{start}\nNo peers were named, so it begins as the only member. Empty nodes join it if \
+             they name it as a peer. If this state has a password, they need it in --requirepass."
+        );
     }
     format!(
         "{start}\nStart {} with EMPTY data directories: they get the data from it. The cluster \

@@ -177,6 +177,8 @@ pub use lifecycle::declared_users::read as read_declared_users;
 #[doc(hidden)] // For the program and its tools.
 pub use lifecycle::directory::{FoundData, survey};
 #[doc(hidden)] // For the program and its tools.
+pub use lifecycle::own_files::is_file_of_node;
+#[doc(hidden)] // For the program and its tools.
 pub use lifecycle::soundness::{Findings, data_dir_error, load_error, wal_error};
 #[doc(hidden)] // For the program and its tools.
 pub use lifecycle::startup::AccessFiles;

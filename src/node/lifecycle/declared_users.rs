@@ -30,7 +30,7 @@ const WARN_AFTER: Duration = Duration::from_secs(2);
 
 /// This file in the data directory says that the node's configuration file has had `user` lines.
 /// The cluster cannot tell a deleted last line from a node that starts without `--aclfile`.
-const HAD_LINES: &str = "user-lines";
+pub const HAD_LINES: &str = "user-lines";
 
 /// The users of `--aclfile` or `--acl-user`.
 pub fn declared(config: &Config) -> Result<Option<AclFile>, String> {

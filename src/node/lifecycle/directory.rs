@@ -23,7 +23,7 @@ use crate::config::{Config, DATA_DIRS, PreloadPhase};
 use crate::process::dump_file::{RedisHead, files_at, is_own_dump, keep_as, stale_aof};
 
 /// The file in the data directory that holds the path of the data which the node did not load.
-const UNLOADED: &str = "unloaded";
+pub const UNLOADED: &str = "unloaded";
 
 /// What a start does about data that is not the node's own yet.
 #[derive(Default)]
@@ -60,7 +60,8 @@ pub fn survey(config: &Config) -> Result<FoundData<'_>, String> {
     if !config.starts_alone() {
         let unloaded =
             other_layout(config).or(passed_over).or(config.process.preload().map(PathBuf::from));
-        return Ok(FoundData { load, unloaded: unloaded.or_else(|| redis_data(config)) });
+        let unloaded = unloaded.or_else(|| redis_data(config)).or_else(|| inner_node(config));
+        return Ok(FoundData { load, unloaded });
     }
     const OR_EMPTY: &str = "or add --preload \"\" to start empty";
     if let Some(other) = other_layout(config) {
@@ -96,7 +97,7 @@ pub fn survey(config: &Config) -> Result<FoundData<'_>, String> {
         ));
     }
     let unloaded = redis_data(config).filter(|_| load.is_none()).or_else(|| other_port(config));
-    Ok(FoundData { load, unloaded })
+    Ok(FoundData { load, unloaded: unloaded.or_else(|| inner_node(config)) })
 }
 
 /// Finds a file that Redis has written after the node's last write, as it does after a way back.
@@ -186,6 +187,16 @@ fn other_port(config: &Config) -> Option<PathBuf> {
         .filter(|path| path.ends_with(DATA_DIRS) && config.dump_file().is_some());
     let all = parent.map_or_else(|| config.dir.join(DATA_DIRS), PathBuf::from).read_dir().ok()?;
     all.flatten().map(|path| path.path()).find(|path| *path != config.dir && DataDir::exists(path))
+}
+
+/// Finds a node's data if `dir` is a parent of data directories, as that of `nodesync up` is.
+///
+/// Only a port counts as a name: an operator may have moved a damaged directory aside on purpose.
+fn inner_node(config: &Config) -> Option<PathBuf> {
+    let entries = config.dir.read_dir().ok()?.flatten();
+    let ports = entries.filter_map(|entry| entry.file_name().to_str()?.parse::<u16>().ok());
+    let mut dirs = [config.port].into_iter().chain(ports).map(|it| config.dir.join(it.to_string()));
+    dirs.find(|dir| DataDir::exists(dir))
 }
 
 /// Finds a file with one of Redis's default names, in the data directory or above it.

@@ -16,7 +16,7 @@ use crate::config::{Config, PreloadPhase, read_peer_secrets};
 use crate::process::atomic_file::replace;
 
 /// The file in the data directory with the secrets that stem from passwords.
-const RECORD: &str = "peer-secrets";
+pub const RECORD: &str = "peer-secrets";
 
 /// The valid secrets of a node.
 pub struct PeerSecrets {

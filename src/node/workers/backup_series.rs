@@ -31,7 +31,7 @@ use crate::server_commands::backup_writer::stopping;
 use crate::state::shared::Shared;
 
 /// The file in the data directory with the id of the series, and then the latest addresses.
-const RECORD: &str = "backup-series";
+pub const RECORD: &str = "backup-series";
 
 /// The record's last line if the series may inherit. Release 0.4.0 reads it as a further address.
 const INHERITS: &str = "inherits";

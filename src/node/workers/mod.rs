@@ -28,7 +28,7 @@ pub mod apply;
 pub mod archive;
 pub mod audit;
 mod backup_names;
-mod backup_series;
+pub mod backup_series;
 pub mod backups;
 mod defrag;
 mod flushes;

@@ -192,6 +192,11 @@ impl DataDir {
         dir.join(IDENTITY).exists()
     }
 
+    /// True if the log, the snapshots or the directory itself use this name for a file.
+    pub fn uses_name(name: &str) -> bool {
+        is_ours(name)
+    }
+
     /// The members that the cluster was founded with, ascending.
     pub fn founders(&self) -> Vec<NodeId> {
         self.file.founders()
@@ -342,7 +347,8 @@ fn close_to_others(dir: &Path) -> io::Result<()> {
 /// True if a node makes files with this name.
 fn is_ours(name: &str) -> bool {
     [IDENTITY, LOCK, STARTING, super::snapshots::PROMISE_FILE].contains(&name)
-        || name.starts_with("snapshot-")
+        || super::snapshots::snapshot_of(name).is_some()
+        || super::snapshots::is_data_file(name)
         || name.starts_with(super::snapshots::FLUSH_FILE)
         || is_temporary(name)
         || super::segment_range::SegmentRange::parse(name).is_some()

@@ -9,9 +9,9 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use nodesync::store::Snapshot;
 use nodesync::types::Level;
 
-use crate::common::client::{Reply, Resp};
+use crate::common::client::{Reply, Resp, ask};
 use crate::common::cluster::{Cluster, Node, contents};
-use crate::common::tool::{output_of, result_of, run};
+use crate::common::tool::{command, output_of, result_of, run};
 use crate::common::{SOON, binary, eventually, shared};
 
 /// Runs `nodesync WORDS ARGUMENTS`, where the arguments are those with which the node starts.
@@ -124,7 +124,8 @@ fn a_damaged_backup_is_refused_and_leaves_no_directory() {
     assert!(!fresh.nodes[0].dir.exists());
     bytes[middle] ^= 1;
     fs::write(&path, &bytes).unwrap();
-    assert_eq!(for_node(&["restore", file], &fresh.nodes[0]).0, Some(0));
+    let (code, page, _) = for_node(&["restore", file], &fresh.nodes[0]);
+    assert!(code == Some(0) && page.contains("begins as the only member"), "{page}");
 }
 
 #[test]
@@ -335,4 +336,90 @@ fn a_backup_has_the_version_that_its_content_needs() {
     fs::write(&file, later).unwrap();
     let (code, _, errors) = run(&format!("backup inspect {}", file.display()));
     assert!(code == Some(65) && errors.contains("is newer than this program's"), "{errors}");
+}
+
+#[test]
+fn a_stale_backup_counts_the_eventual_writes_that_it_lacks() {
+    let _shared = shared();
+    let mut cluster = Cluster::start(3, &[]);
+    let (port, file) = (cluster.nodes[2].port, cluster.scratch.path().join("backup"));
+    let mut client = cluster.nodes[2].resp();
+    client.set("gone", "old");
+    let line = format!("backup --stale --node {port} {}", file.display());
+    let (code, _, said) = run(&line);
+    assert!(code == Some(0) && !said.contains("warning"), "{said}");
+    cluster.nodes[..2].iter_mut().for_each(Node::kill);
+    for write in ["WITH eventual SET fresh 1", "WITH eventual DEL gone"] {
+        eventually(write, SOON, || ask(&mut client, write).error().is_none().then_some(()));
+    }
+    let (code, _, said) = run(&line);
+    assert_eq!(code, Some(0), "{said}");
+    assert!(said.contains("lacks the eventual writes to 2 keys"), "{said}");
+    // An export has no stale form.
+    assert_ne!(run(&format!("export --node {port} -")).0, Some(0));
+}
+
+#[test]
+fn the_tools_replace_neither_a_backup_by_an_export_nor_the_files_of_a_node() {
+    let _shared = shared();
+    let cluster = Cluster::start(1, &[]);
+    let (node, dir) = (format!("--node {}", cluster.nodes[0].port), &cluster.nodes[0].dir);
+    let run_there = |line: &str| result_of(command(line).current_dir(dir).output().unwrap());
+    for _ in 0..2 {
+        for line in ["backup snapshot-monday", "export keys"] {
+            let (code, _, said) = run_there(&format!("{line} {node}"));
+            assert!(code == Some(0) && !said.contains("note"), "{line}: {said}");
+        }
+    }
+    fs::write(dir.join("sealed"), "age-encryption.org/v1\n").unwrap();
+    for (line, file) in [
+        (format!("export {node}"), "snapshot-monday"),
+        (format!("export {node}"), "sealed"),
+        ("export --backup ./snapshot-monday".into(), "snapshot-monday"),
+        (format!("backup {node}"), "identity"),
+        (format!("export {node}"), "lock"),
+        (format!("backup {node}"), "peer-secrets"),
+    ] {
+        let before = fs::read(dir.join(file)).ok();
+        let (code, _, said) = run_there(&format!("{line} {file}"));
+        assert_eq!(code, Some(1), "{line} {file}: {said}");
+        assert_eq!(fs::read(dir.join(file)).ok(), before, "{line} {file}");
+    }
+    let elsewhere = cluster.scratch.path().join("identity");
+    assert_eq!(run(&format!("backup {node} {}", elsewhere.display())).0, Some(0));
+    let (code, _, said) = run_there(&format!("backup list {node}"));
+    assert!(code == Some(0) && said.contains("`list` is no subcommand"), "{said}");
+    assert!(dir.join("list").is_file());
+}
+
+#[test]
+fn a_folder_of_data_directories_or_backups_is_not_taken_for_a_new_directory() {
+    let _shared = shared();
+    let (mut cluster, scratch) = (Cluster::new(1, &[]), tempfile::tempdir().unwrap());
+    let (parent, backups) = (scratch.path().join("nodesync-data"), scratch.path().join("backups"));
+    let node = &mut cluster.nodes[0];
+    node.dir = parent.join(node.port.to_string());
+    node.start();
+    node.wait_until_ready();
+    fs::create_dir(&backups).unwrap();
+    let check = |dir: &std::path::Path| run(&format!("check {}", dir.display()));
+    let (code, page, _) = check(&backups);
+    assert!(code == Some(0) && page.contains("nothing was verified"), "{page}");
+    let file = backups.join("monday");
+    assert_eq!(run(&format!("backup --node {} {}", node.port, file.display())).0, Some(0));
+    node.stop();
+    fs::write(backups.join("notes.txt"), "no backup").unwrap();
+    let (code, page, _) = check(&backups);
+    assert!(code == Some(0) && page.contains("monday: sound"), "{page}");
+    fs::write(backups.join("tuesday.backup"), "").unwrap();
+    assert_eq!(check(&backups).0, Some(65));
+    let (code, page, _) = check(&parent);
+    assert!(code == Some(0) && page.contains("full member"), "{page}");
+    fs::write(node.dir.join("identity"), "damaged").unwrap();
+    assert_eq!([&parent, scratch.path()].map(|dir| check(dir).0), [Some(65); 2]);
+
+    let warning = format!("although {} has the data of a node", node.dir.display());
+    node.dir = parent;
+    node.start();
+    eventually("the start warns", SOON, || node.log().contains(&warning).then_some(()));
 }
