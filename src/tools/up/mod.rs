@@ -39,6 +39,9 @@ const HINT_DELAY: Duration = Duration::from_secs(15);
 /// That time, if the flags leave out so many nodes that the cause is nearly certain.
 const LEFT_OUT_DELAY: Duration = Duration::from_secs(2);
 
+/// The request for a node's probe of readiness. [`ask`] adds the last line feed.
+const PROBE: &str = "GET /readyz HTTP/1.0\r\n\r";
+
 /// The directory of the cluster without `--dir`. `nodesync cluster` looks there first.
 pub(super) const DEFAULT_DIR: &str = "nodesync-data";
 
@@ -226,8 +229,10 @@ fn wait_until_ready(
         Some(hint) => (LEFT_OUT_DELAY, hint),
         None => {
             let dir = args.dir.display();
-            let hint =
-                format!("If {dir} was made with another --nodes or --port, use those, or --clean");
+            let hint = format!(
+                "If {dir} was made with another --nodes or --port, use those, or --clean\nIf its \
+                 data has a password, new nodes need it to join: add -- --requirepass-file FILE"
+            );
             (HINT_DELAY, hint)
         }
     };
@@ -240,7 +245,11 @@ fn wait_until_ready(
             args.say(&format!("not ready yet. {hint}"));
         }
         if nodes.count_running() < usize::from(groups * args.nodes) {
-            return Err((VIOLATION, "a node has failed, see above".into()));
+            let text = match &nodes.removed()[..] {
+                [] => "a node has failed, see above".into(),
+                removed => obstacles::removed_members(args, removed),
+            };
+            return Err((VIOLATION, text));
         }
         if signals.recv_timeout(POLL).is_ok() {
             return Ok(false);
@@ -249,15 +258,66 @@ fn wait_until_ready(
     Ok(true)
 }
 
+/// The first thing that a node demands of a client.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Access {
+    Open,
+    Password,
+    /// The node may demand a password too.
+    Tls,
+}
+
+impl Access {
+    /// The demand in a node's answer to a command without TLS and without a login.
+    fn of(answer: &str) -> Access {
+        if answer.contains("TLS") {
+            Access::Tls
+        } else if answer.contains("uthentication") {
+            Access::Password
+        } else {
+            Access::Open
+        }
+    }
+
+    /// The lines that prepare a shell for the tools.
+    fn exports(self) -> &'static str {
+        match self {
+            Access::Open => "",
+            Access::Password => "  export NODESYNC_REQUIREPASS=PASSWORD\n",
+            Access::Tls => concat!(
+                "  export NODESYNC_TLS_CA_CERT_FILE=FILE\n",
+                "  export NODESYNC_TLS_CERT_FILE=FILE NODESYNC_TLS_KEY_FILE=FILE\n",
+                "  export NODESYNC_REQUIREPASS=PASSWORD      # only if the nodes have one\n",
+            ),
+        }
+    }
+
+    /// The line about other clients of the node on this port.
+    fn clients(self, port: u16) -> String {
+        let (scheme, flags) = match self {
+            Access::Open => ("http", ""),
+            Access::Password => ("http", " --askpass"),
+            Access::Tls => ("https", " --tls --cacert FILE --cert FILE --key FILE"),
+        };
+        let client = format!("Any Redis client works, too: redis-cli -p {port}{flags}");
+        // `--http` turns the page off, or moves it. Without a certificate, that cannot be asked.
+        let has_page =
+            self == Access::Tls || ask(port, PROBE).is_ok_and(|it| it.starts_with("HTTP"));
+        if !has_page {
+            return client;
+        }
+        format!("Watch it in a browser: {scheme}://127.0.0.1:{port}/    {client}")
+    }
+}
+
 /// True if a node follows the highest node of its group, is no learner, and has the latest data.
 /// That leader may be one that has joined by hand.
 fn is_ready(port: u16, highest: u16) -> bool {
     let Ok(answer) = ask(port, "LEADER") else { return false };
     // Such a node tells its state only to clients with a password or with TLS. Its probe needs no
     // password, but this port may not serve it.
-    if answer.contains("uthentication") || answer.contains("TLS") {
-        let status = ask(port, "GET /readyz HTTP/1.0\r\n\r");
-        return !status.is_ok_and(|status| status.starts_with("HTTP/1.1 503"));
+    if Access::of(&answer) != Access::Open {
+        return !ask(port, PROBE).is_ok_and(|status| status.starts_with("HTTP/1.1 503"));
     }
     let leader = answer.strip_prefix("LEADER ").and_then(|id| id.parse::<u32>().ok());
     leader.is_some_and(|leader| leader >= u32::from(highest))
@@ -317,13 +377,15 @@ fn welcome(args: &UpArgs, nodes: &Nodes<'_>) -> String {
   nodesync cli --node {base} get hello"
         ),
     };
+    let access = ask(*base, "LEADER").map_or(Access::Open, |answer| Access::of(&answer));
+    let (exports, clients) = (access.exports(), access.clients(*base));
     format!(
         "Ready: {summary}. Try in another terminal:
 
-{path}  nodesync cli --node {base} set hello world{moves}
+{path}{exports}  nodesync cli --node {base} set hello world{moves}
   nodesync cli --node {leader} get hello{failover}
 
-Watch it in a browser: http://127.0.0.1:{base}/    Any Redis client works, too: redis-cli -p {base}
+{clients}
 
 Ctrl-C stops this cluster; its data stays in {}. The logs of its nodes follow.
 ",

@@ -22,6 +22,9 @@ use crate::tools::running_nodes::nodes_in;
 /// nodes, and `CHANGES` works.
 const SETTINGS: [(&str, &str); 2] = [("NODESYNC_LAB", "yes"), ("NODESYNC_FEED_MEMORY", "16mb")];
 
+/// The exit code of a node that its cluster has removed.
+const REMOVED: i32 = 77;
+
 /// Longest time for the stop of a node that was started by hand.
 const STOP_MAX: Duration = Duration::from_secs(15);
 /// Longest time until the last lines of an ended node are shown.
@@ -92,6 +95,13 @@ impl<'a> Nodes<'a> {
     /// The number of started nodes that still run.
     pub fn count_running(&mut self) -> usize {
         self.started.iter_mut().map(Started::runs).filter(|runs| *runs).count()
+    }
+
+    /// The ports of the nodes that have ended because their cluster has removed them.
+    pub fn removed(&mut self) -> Vec<u16> {
+        let codes = self.started.iter_mut().map(|node| node.child.try_wait().ok()??.code());
+        let ends = self.args.ports().zip(codes);
+        ends.filter(|(_, code)| *code == Some(REMOVED)).map(|(port, _)| port).collect()
     }
 
     /// Gives the directory up unless a node was started in it by hand. Returns true if it has.

@@ -145,6 +145,22 @@ pub fn left_out(args: &UpArgs) -> Option<String> {
     Some(format!("The cluster in {dir} has the nodes {ports}, and needs most of them.\n{remedy}"))
 }
 
+/// Advice for a start that has failed because the cluster has removed these nodes.
+pub fn removed_members(args: &UpArgs, removed: &[u16]) -> String {
+    let rest: Vec<u16> = args.ports().filter(|port| !removed.contains(port)).collect();
+    // The flags can name only a row of ports, and give all groups one size.
+    let is_row = args.groups == 1 && rest.windows(2).all(|pair| pair[0] + 1 == pair[1]);
+    let or_flags = rest.first().filter(|_| is_row).map(|first| {
+        format!("\nOr start only the others, with --port {first} --nodes {}", rest.len())
+    });
+    let dirs = joined(removed.iter().map(|port| args.dir_of(*port).display().to_string()));
+    format!(
+        "the cluster has removed {}. To join it again, move away: {dirs}{}",
+        joined(removed.iter()),
+        or_flags.unwrap_or_default()
+    )
+}
+
 /// The message for a port on which another process listens.
 fn taken(port: u16, flag: &str, base: u16) -> String {
     let listeners = processes::listeners_on(port);

@@ -362,6 +362,9 @@ fn a_cluster_with_a_password_is_ready_only_once_it_has_a_leader() {
         // The leader itself may be missing again, while the highest node takes over.
         assert_ne!(client.info("raft_commit_index"), "0");
     }
+    for hint in ["export NODESYNC_REQUIREPASS=", "browser: http://", " --askpass"] {
+        assert!(place.said().contains(hint), "{}", place.said());
+    }
 }
 
 #[test]
@@ -370,6 +373,22 @@ fn the_script_does_not_wait_for_a_probe_that_is_turned_off() {
     let flags = &["--", "--requirepass-file", "password", "--http", "off"];
     let place = Place { flags, ..Place::new() };
     fs::write(place.path("password"), "secret").unwrap();
+    assert!(place.ready().end(Signal::INT).success(), "{}", place.said());
+    assert!(!place.said().contains("browser"), "{}", place.said());
+}
+
+#[test]
+fn a_start_with_a_removed_member_names_the_flags_for_the_others() {
+    let _shared = shared();
+    let mut place = Place::new();
+    let [low, _, high] = [0, 1, 2].map(|at| place.ports[at].number);
+    let (mut script, leader) = place.cluster();
+    assert_eq!(run(&format!("member remove {high} --node {low}")).0, Some(0));
+    eventually("the node ends", SOON, || test_kill_process(leader).is_err().then_some(()));
+    script.end(Signal::INT);
+    assert_eq!(wait(&mut place.script().0).code(), Some(1), "{}", place.said());
+    assert!(place.said().contains(&format!("--port {low} --nodes 2")), "{}", place.said());
+    place.flags = &["--nodes", "2"];
     assert!(place.ready().end(Signal::INT).success(), "{}", place.said());
 }
 
