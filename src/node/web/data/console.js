@@ -106,12 +106,12 @@ function noteReply(reply, words = []) {
   if (name === "SELECT") promptState.database = Number(words[1]);
 }
 
-/** Ends the console's session. The next command begins another one. */
+/** Ends the console's session. The next command begins another one in the same database, as in redis-cli. */
 function resetConsole(reason) {
   const lost = promptState.isInTransaction ? " The open transaction is gone." : "";
-  if (terminal.isReady) print("note", `${reason} The next command begins a new session.${lost}`);
+  if (terminal.isReady) print("note", `${reason} The next command begins a new session, with the page's login.${lost}`);
   terminal.close();
-  Object.assign(promptState, { database, queued: [], isInTransaction: false, listens: false });
+  Object.assign(promptState, { queued: [], isInTransaction: false, listens: false });
   drawPrompt();
 }
 
@@ -135,7 +135,7 @@ function askFlush(name, run) {
   openDialog(`Delete all keys of ${name === "FLUSHALL" ? "all databases" : selected}?`, "Delete all keys", fields => {
     add(fields, "p", {}, `${name} deletes them on every node of the cluster. It cannot be undone.`);
     return () => {
-      // A new session would have another database, and no open transaction.
+      // A new session may have another user, and has no open transaction.
       if (terminal.socket !== socket) throw new Refusal("The connection has ended. The command was not sent.");
       return run;
     };
@@ -247,6 +247,7 @@ async function enterConsole() {
 
 function startConsole() {
   terminal.onReply = noteReply;
+  terminal.databaseToSelect = () => promptState.database;
   terminal.onLost = () => resetConsole("The connection has ended.");
   byId("line").onkeydown = typeInConsole;
   byId("line").oninput = drawHint;

@@ -7,7 +7,7 @@ const FRAME_BYTES = 256 << 10;
 
 /** The name and the password of the form "Log in". Without them, the login of the page counts. */
 let login = null;
-/** The database that new sessions select. */
+/** The database that the page shows. */
 let database = 0;
 
 /** An error reply, or a reason why there is no reply. */
@@ -73,6 +73,8 @@ class Session {
   /** Gets each reply with the words of its command, and each message without any. */
   onReply = () => {};
   onLost = () => {};
+  /** The database that each new connection selects. */
+  databaseToSelect = () => database;
 
   /** Sends a command and returns the value of its reply. Words are bytes or numbers. */
   async call(...words) {
@@ -96,7 +98,7 @@ class Session {
 
   async connect() {
     const socket = this.socket = new WebSocket(`${location.origin.replace("http", "ws")}/socket`);
-    const replies = new Replies(), selected = database;
+    const replies = new Replies(), selected = this.databaseToSelect();
     socket.binaryType = "arraybuffer";
     socket.onmessage = ({ data }) => {
       for (const reply of replies.read(rawOf(new Uint8Array(data)))) {

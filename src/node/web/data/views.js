@@ -111,6 +111,7 @@ async function countDatabases() {
 /** Forgets all that was read as another user, or from another database. */
 function beginAnew(reason) {
   session.close();
+  promptState.database = database;
   resetConsole(reason);
   forgetKeys();
   forgetSample();

@@ -573,6 +573,11 @@ impl Visit {
             self.page.until(CLOSED);
         }
         self.enter("dbsize", "(integer) 7002");
+        // A new connection keeps the console's database, although the page shows another one.
+        self.enter("select 3", "select 3\nOK");
+        self.page.run("terminal.socket.close()");
+        self.page.shows("#transcript", "The connection has ended.");
+        self.enter("client info", " db=3 ");
         // The question follows a SELECT, also one in a transaction.
         self.enter("select 0", "select 0\nOK");
         self.enter("multi", "multi\nOK");
