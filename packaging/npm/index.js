@@ -16,10 +16,15 @@ class Fixture {
     #errors = '';
     #waiting = 0;
 
-    /** @param {string[]} args */
-    constructor(args) {
+    /**
+     * @param {string[]} args
+     * @param {string} password
+     */
+    constructor(args, password) {
+        // Other users of the machine can read a command line.
+        const env = { ...process.env, NODESYNC_FIXTURE_PASSWORD: password };
         // If our whole process group is killed, this process must survive to end the nodes.
-        this.#child = spawn(findProgram(), ['fixture', ...args], { detached: true });
+        this.#child = spawn(findProgram(), ['fixture', ...args], { detached: true, env });
         this.#closed = new Promise((resolve) => this.#child.on('close', resolve));
         this.#child.on('error', (error) => (this.#errors += error.message));
         this.#child.stderr.setEncoding('utf8').on('data', (text) => (this.#errors += text));
@@ -73,7 +78,7 @@ async function startCluster(options = {}) {
     if (typeof options !== 'object' || Object.keys(unknown).length > 0 || !Array.isArray(flags)) {
         throw new TypeError('expected { nodes?: number, flags?: string[], password?: string }');
     }
-    const fixture = new Fixture([`--nodes=${nodes}`, `--requirepass=${password}`, '--', ...flags]);
+    const fixture = new Fixture([`--nodes=${nodes}`, '--', ...flags], password);
     const state = await fixture.receive();
     const login = password ? `:${encodeURIComponent(password)}@` : '';
     const urls = state.ports.map((port) => `redis://${login}${HOST}:${port}`);

@@ -51,7 +51,9 @@ pub struct FixtureArgs {
     nodes: u8,
 
     /// Password of the nodes
-    #[arg(long, value_name = "PASSWORD")]
+    // Not `NODESYNC_REQUIREPASS`: a shell may have that one for a real cluster.
+    #[arg(long, value_name = "PASSWORD", env = "NODESYNC_FIXTURE_PASSWORD")]
+    #[arg(hide_env_values = true)]
     requirepass: Option<String>,
 
     /// Further flags for each node

@@ -61,6 +61,7 @@ def test_nodes_take_flags_and_a_password_but_no_variables(monkeypatch: pytest.Mo
     with Cluster(3, flags=["--maxmemory", "64mb"], password="-p@ss/ wörd%41") as cluster:
         settings = redis.Redis.from_url(cluster.url).config_get("maxmemory", "databases")
         assert settings == {"maxmemory": str(64 << 20), "databases": "16"}
+        assert b"p@ss" not in Path(f"/proc/{cluster._process.pid}/cmdline").read_bytes()
         with pytest.raises(redis.AuthenticationError):
             redis.Redis(cluster.host, cluster.port).get("order")
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import os
 import subprocess
 import threading
 from collections.abc import Sequence
@@ -51,7 +52,9 @@ class Cluster:
         self._login = f":{quote(password, safe='')}@" if password else ""
         self._lock = threading.RLock()
         self._process = subprocess.Popen(
-            [_program(), "fixture", f"--nodes={nodes}", f"--requirepass={password or ''}", "--", *flags],
+            [_program(), "fixture", f"--nodes={nodes}", "--", *flags],
+            # Other users of the machine can read a command line.
+            env={**os.environ, "NODESYNC_FIXTURE_PASSWORD": password or ""},
             stdin=subprocess.PIPE,
             stdout=subprocess.PIPE,
             stderr=subprocess.PIPE,

@@ -46,6 +46,7 @@ const OTHERS: &[&str] = &[
     // Of tools.
     MARK_ROUTINE,
     "NODESYNC_DECRYPT_WITH",
+    "NODESYNC_FIXTURE_PASSWORD",
     "NODESYNC_HISTORY",
     "NODESYNC_NODE",
     "NODESYNC_USER",
