@@ -575,7 +575,10 @@ impl Visit {
         self.enter("dbsize", "(integer) 7002");
         // A new connection keeps the console's database, although the page shows another one.
         self.enter("select 3", "select 3\nOK");
-        self.page.run("terminal.socket.close()");
+        let clients = self.call(&["CLIENT", "LIST"]).text();
+        let console = clients.lines().find(|line| line.contains(" db=3 ")).unwrap();
+        let id = console.split(' ').find_map(|field| field.strip_prefix("id=")).unwrap();
+        self.call(&["CLIENT", "KILL", "ID", id]);
         self.page.shows("#transcript", "The connection has ended.");
         self.enter("client info", " db=3 ");
         // The question follows a SELECT, also one in a transaction.
