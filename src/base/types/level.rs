@@ -52,7 +52,7 @@
 //! | | the work of XREADGROUP CLAIM counts only the pending entries that it meets |
 //! | | a forwarded script returns the states of its keys, for NOLOOP |
 //! | | a forwarded script returns the undeclared keys that it has read |
-//! | | popped elements go back into a full database |
+//! | | popped elements go back into a full database; the keys of frozen slots do not expire |
 //!
 //! **Levels up to [`Level::RELEASED`] are frozen:** their bytes and the results of their entries
 //! never change. All work for the coming release shares the next level. Each addition gets a few
@@ -485,6 +485,9 @@ rules! {
     /// A forwarded script returns the undeclared keys that it has read, and for NOLOOP the states
     /// of its keys.
     returns_key_states: Level::KEY_STATES,
+
+    /// The sweeper leaves the keys of frozen slots to their next group.
+    spares_frozen_keys: Level(11),
 
     /// The tombstones of a swap in place must fit into each process with their tables.
     counts_tables_of_swap: Level(11),

@@ -8,6 +8,7 @@
 
 use std::borrow::Cow;
 
+use nodesync_base::types::groups::{Leaving, Stage};
 use nodesync_base::types::{Expiry, Outcome, Record};
 use nodesync_commands::{Edit, Event, FieldAction, FieldEdit, Keyspace, Records};
 
@@ -35,7 +36,7 @@ impl BatchKeyspace<'_> {
         let store = self.store;
         for key in keys.iter().filter(|key| !store.groups.locks.is_locked(key)) {
             let is_over = |record: &Record| record.has_value() && !record.is_live(self.now());
-            if let Some(record) = self.raw(key).filter(is_over) {
+            if let Some(record) = self.raw(key).filter(|it| is_over(it) && !self.moves_away(it)) {
                 self.put(Event::Delete, Record::new(record.version(), key, None));
                 removed += 1;
             } else {
@@ -43,6 +44,18 @@ impl BatchKeyspace<'_> {
             }
         }
         Outcome::Integer(removed)
+    }
+
+    /// True if a record was live when its slot froze. The slot's next group expires it, so that its
+    /// listeners get one `expired` and not two.
+    fn moves_away(&self, record: &Record) -> bool {
+        let leaving = self.layout.as_ref().and_then(|layout| layout.leaving);
+        let Some(Leaving { slots, stage: Stage::Frozen { time, .. }, .. }) = leaving else {
+            return false;
+        };
+        self.level.rules().spares_frozen_keys
+            && slots.contains(slot_number(record.key()))
+            && record.is_live(time)
     }
 
     /// Removes expired fields of one of the `count` keys of a sweep. The leader finds the key again

@@ -1,7 +1,9 @@
 //! Clients that hear of changes: subscribers, caches, and followers of CHANGES.
 
+use std::collections::BTreeSet;
+
 use super::{Side, ask, expect, slot_of};
-use crate::common::groups::Groups;
+use crate::common::groups::{Groups, LOWER};
 use crate::common::shared;
 use crate::connections::caches::Cache;
 use crate::data::changes::changes;
@@ -21,6 +23,27 @@ fn listeners_hear_publications_of_both_groups_and_moves_of_their_keys() {
     }
     a_tracked_key_that_moves_is_invalidated(&groups);
     feeds_mark_a_move_and_show_no_change_of_a_key(&groups);
+}
+
+#[test]
+fn no_key_expires_twice_while_its_slot_moves() {
+    let _shared = shared();
+    let groups = Groups::halved([1, 1], &["--notify-keyspace-events", "Ex"]);
+    let (mut listener, mut writer) = (groups.node(1).resp(), groups.node(1).resp());
+    ask(&mut listener, "SUBSCRIBE __keyevent@0__:expired");
+    // Some key expires in each millisecond, and so in the moment of each handover.
+    let keys = (1..=2_000).map(|millis| (format!("once{millis}"), millis.to_string()));
+    let keys: Vec<_> = keys.collect();
+    let sets = keys.iter().map(|(key, millis)| vec!["SET", key, "1", "PX", millis]);
+    writer.pipeline(&sets.collect::<Vec<_>>()).unwrap();
+    groups.move_slots(LOWER, 2);
+    expect(&mut writer, "SET last 1 PX 2000", "+OK");
+
+    let mut expired = BTreeSet::new();
+    while !expired.contains("last") {
+        let key = listener.receive().unwrap().items()[2].text();
+        assert!(expired.insert(key.clone()), "{key} has expired twice");
+    }
 }
 
 fn publications_reach_the_other_group_once_and_in_order(side: &Side<'_>) {
