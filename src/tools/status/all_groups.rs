@@ -146,6 +146,15 @@ fn answers_of(group: &GroupReport, guide: &Report, answers: &[Answer]) -> Vec<An
 /// The conditions of the nodes that belong to another cluster.
 fn foreign_nodes(guide: &Report, answers: &[Answer], members: &[Member]) -> Vec<Condition> {
     let reports = answers.iter().filter_map(|(at, answer)| Some((at, answer.as_ref().ok()?)));
+    // A group that was restored from another cluster's state takes the sound groups for strangers.
+    let restored = group_by_log(guide, guide).filter(|own| own.state == "unconfirmed");
+    let caveat = restored.map_or_default(|own| {
+        format!(
+            "if these nodes hold your data, restore group {} again, from a backup or an archive \
+             of their cluster. Otherwise, ",
+            own.number
+        )
+    });
     let of_node = |(address, report): (&String, &Report)| {
         let listed = group_by_address(guide, address);
         let group = listed.map(|group| group.number);
@@ -162,8 +171,8 @@ fn foreign_nodes(guide: &Report, answers: &[Answer], members: &[Member]) -> Vec<
         // A group with `--extend` waits, but the first group serves as an empty cluster.
         let risk = if report.groups.is_empty() { "" } else { ": writes to them miss this cluster" };
         let remedy = format!(
-            "stop these nodes{risk}. Start them with the group's own data directories. If those \
-             are lost, {otherwise}"
+            "{caveat}stop these nodes{risk}. Start them with the group's own data directories. If \
+             those are lost, {otherwise}"
         );
         Condition { group, severity, ..foreign_node(address, report, &remedy) }
     };

@@ -45,6 +45,23 @@ fn tools_do_not_take_a_new_cluster_for_the_first_group() {
 }
 
 #[test]
+fn a_group_restored_from_another_cluster_suspects_its_source() {
+    let _shared = shared();
+    let mut groups = Groups::halved([1, 1], &["--request-timeout=500"]);
+    let file = groups.first.scratch.path().join("backup").display().to_string();
+    assert_eq!(run(&format!("backup --node {} {file}", groups.node(1).port)).0, Some(0));
+    lose_directory(&mut groups.first.nodes[0]);
+    lose_directory(&mut groups.second.nodes[0]);
+    groups.first.start_all();
+    groups.first.wait_until_ready();
+
+    let (code, page, said) = for_node(&["restore", &file, "--single-group", "2"], groups.node(2));
+    assert_eq!(code, Some(0), "{page}{said}");
+    groups.second.start_all();
+    await_status(&[groups.node(2)], "if these nodes hold your data, restore group 2 again");
+}
+
+#[test]
 fn a_lost_group_does_not_enter_again_and_is_restored() {
     let _shared = shared();
     let mut groups = Groups::halved([1, 1], &["--request-timeout=500"]);
