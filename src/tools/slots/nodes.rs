@@ -115,8 +115,14 @@ impl Nodes {
         let quick =
             Options { connect_timeout: LIST_MAX, timeout: LIST_MAX, ..self.options.clone() };
         let mut connection = Connection::connect_cancellable(address, &quick)?;
-        // A user without the right to INFO gets no check, and neither does an older release.
-        if let Reply::Bulk(text) = connection.call(&["INFO", "groups"])?
+        let reply = connection.call(&["INFO", "groups"])?;
+        // A user without the right to INFO gets no check. Some refusals close the connection, and
+        // the caller's request must get that refusal too.
+        if reply.error().is_some() {
+            return Connection::connect_cancellable(address, &quick);
+        }
+        // An older release names no cluster.
+        if let Reply::Bulk(text) = reply
             && let Some(id) = Report::parse(&String::from_utf8_lossy(&text)).groups_cluster_id()
             && self.cluster_id.get_or_insert_with(|| id.into()) != id
         {
