@@ -202,8 +202,8 @@ fn serve(args: &UpArgs, nodes: &mut Nodes<'_>) -> Result<(), ToolError> {
     if !wait_until_ready(args, args.groups, nodes, &signals)? {
         return Ok(());
     }
-    nodes.output.release();
-    print(welcome(args, nodes));
+    let welcome = welcome(args, nodes);
+    nodes.output.release_after(&welcome);
     loop {
         let pause = match nodes.count_running() {
             0 if nodes.release_if_unused() => return Err((VIOLATION, "no node is left".into())),

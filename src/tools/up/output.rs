@@ -29,6 +29,13 @@ impl Output {
         self.held.lock().take().unwrap_or_default()
     }
 
+    /// Prints this text instead of the lines that were held back, and shows all later lines.
+    pub fn release_after(&self, text: &str) {
+        let mut held = self.held.lock();
+        print(text);
+        *held = None;
+    }
+
     /// Shows the log of a node until it ends, each line after the node's port.
     pub fn follow(&self, port: u16, log: PipeReader) {
         for line in BufReader::new(log).split(b'\n').map_while(Result::ok) {
