@@ -23,10 +23,7 @@ pub fn write_whole<T>(
     write: impl FnOnce(&mut dyn Write) -> Result<T, Failure>,
 ) -> Result<T, Failure> {
     if is_stream(path) {
-        let mut out = BufWriter::new(io::stdout().lock());
-        let written = write(&mut out)?;
-        out.flush()?;
-        return Ok(written);
+        return write_through(io::stdout().lock(), write);
     }
     if objects::is_s3(path) {
         let (store, name) =
@@ -39,6 +36,11 @@ pub fn write_whole<T>(
     if is_file_of_node(path) {
         let text = "a node uses this name in its data directory: choose another file";
         return Err(Failure::refused(format!("{}: {text}", path.display())));
+    }
+    // The rename below would replace a device such as /dev/null, or a pipe, by a file.
+    if fs::metadata(path).is_ok_and(|it| !it.is_file() && !it.is_dir()) {
+        let file = OpenOptions::new().write(true).open(path).map_err(Failure::at(path))?;
+        return write_through(file, write);
     }
     let mut name = path.as_os_str().to_owned();
     name.push(".part");
@@ -61,4 +63,14 @@ pub fn write_whole<T>(
         let _ = fs::remove_file(&part);
     }
     written
+}
+
+fn write_through<T>(
+    stream: impl Write,
+    write: impl FnOnce(&mut dyn Write) -> Result<T, Failure>,
+) -> Result<T, Failure> {
+    let mut out = BufWriter::new(stream);
+    let written = write(&mut out)?;
+    out.flush()?;
+    Ok(written)
 }

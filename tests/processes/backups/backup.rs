@@ -423,3 +423,20 @@ fn a_folder_of_data_directories_or_backups_is_not_taken_for_a_new_directory() {
     node.start();
     eventually("the start warns", SOON, || node.log().contains(&warning).then_some(()));
 }
+
+#[test]
+fn an_export_writes_into_a_pipe_instead_of_replacing_it() {
+    let _shared = shared();
+    let cluster = Cluster::start(1, &[]);
+    cluster.nodes[0].resp().set("piped", "value");
+    let pipe = cluster.scratch.path().join("pipe");
+    assert!(Command::new("mkfifo").arg(&pipe).status().unwrap().success());
+    let reader = std::thread::spawn({
+        let pipe = pipe.clone();
+        || fs::read_to_string(pipe).unwrap()
+    });
+    let (code, _, said) =
+        run(&format!("export --node {} {}", cluster.nodes[0].port, pipe.display()));
+    assert!(code == Some(0) && !pipe.is_file(), "{said}");
+    assert!(reader.join().unwrap().contains("piped"));
+}
