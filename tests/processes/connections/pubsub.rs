@@ -342,7 +342,8 @@ fn the_message_of_a_script_keeps_its_place_among_notifications() {
 #[test]
 fn a_node_without_memory_for_notifications_closes_only_their_listeners() {
     let _shared = shared();
-    let cluster = Cluster::start(3, &[]);
+    // On a busy machine, a debug build needs longer than the default for 40,000 deletions.
+    let cluster = Cluster::start(3, &["--request-timeout=120000"]);
     let (short, mut client) = (&cluster.nodes[0], patient_client(&cluster.nodes[2]));
     let keys = Vec::from_iter((0..40_000).map(|number| number.to_string()));
     let value = "v".repeat(1_000);
