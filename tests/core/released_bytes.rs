@@ -43,6 +43,7 @@ const UNRELEASED: &[&str] = &[
     "ReadIndexAhead", // src/raft/replica/raft/follower_commit.rs
     "OverQuota",      // src/groups/compat/responses.rs
     "ReportApplied",  // src/raft/replica/raft/applied.rs
+    "WithReads",      // src/groups/routing/job_forwarding.rs
 ];
 
 /// Bytes of a frame's length and checksum.
