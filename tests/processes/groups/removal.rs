@@ -102,6 +102,8 @@ fn the_first_group_leaves_and_the_next_one_takes_over() {
     expect(new, "SWAPDB 1 2", "+OK");
     let mut fourth = extend(&second);
     wait_for_states(&fourth.nodes[0], "2 serving, 4 serving");
+    // It lists the groups before it has copied their users.
+    fourth.wait_until_ready();
     assert_filled(&mut fourth.nodes[0].resp(), &keys);
     fourth.nodes[0].kill();
     wait_for_states(&second.nodes[0], "2 serving, 4 silent");
