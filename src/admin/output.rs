@@ -2,7 +2,8 @@
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, BufWriter, Write};
-use std::os::unix::fs::OpenOptionsExt;
+use std::os::fd::AsFd;
+use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
 use nodesync_node::is_file_of_node;
@@ -22,7 +23,7 @@ pub fn write_whole<T>(
     expected_len: u64,
     write: impl FnOnce(&mut dyn Write) -> Result<T, Failure>,
 ) -> Result<T, Failure> {
-    if is_stream(path) {
+    if is_stream(path) || links_to_stdout(path) {
         return write_through(io::stdout().lock(), write);
     }
     if objects::is_s3(path) {
@@ -63,6 +64,14 @@ pub fn write_whole<T>(
         let _ = fs::remove_file(&part);
     }
     written
+}
+
+/// True for a link such as /dev/stdout, also if the shell has redirected the output to a file.
+fn links_to_stdout(path: &Path) -> bool {
+    let id = |file: fs::Metadata| (file.dev(), file.ino());
+    let stdout = || File::from(io::stdout().as_fd().try_clone_to_owned()?).metadata().map(id);
+    path.is_symlink()
+        && fs::metadata(path).is_ok_and(|file| stdout().is_ok_and(|it| it == id(file)))
 }
 
 fn write_through<T>(

@@ -440,3 +440,16 @@ fn an_export_writes_into_a_pipe_instead_of_replacing_it() {
     assert!(code == Some(0) && !pipe.is_file(), "{said}");
     assert!(reader.join().unwrap().contains("piped"));
 }
+
+#[test]
+fn an_export_to_a_link_to_standard_output_reaches_the_file_of_a_redirection() {
+    let _shared = shared();
+    let cluster = Cluster::start(1, &[]);
+    cluster.nodes[0].resp().set("redirected", "value");
+    let [link, file] = ["stdout", "file"].map(|name| cluster.scratch.path().join(name));
+    std::os::unix::fs::symlink("/dev/fd/1", &link).unwrap();
+    let mut export = command(&format!("export --node {}", cluster.nodes[0].port));
+    let output = export.arg(&link).stdout(fs::File::create(&file).unwrap()).output().unwrap();
+    assert!(output.status.success() && link.is_symlink(), "{output:?}");
+    assert!(fs::read_to_string(file).unwrap().contains("redirected"));
+}
