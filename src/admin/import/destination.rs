@@ -6,7 +6,11 @@ use std::time::{Duration, Instant};
 use nodesync_client::{Connection, Error, Reply};
 use nodesync_node::config::ConnectionInfo;
 
+use crate::admin::reply::{page, strings};
 use crate::admin::{Failure, contents};
+
+/// The keys of one page of a scan.
+const KEYS_COUNT: &[u8] = b"2000";
 
 /// A request fails if the cluster has not accepted it after this time.
 pub const RETRY_TIMEOUT: Duration = Duration::from_secs(60);
@@ -77,6 +81,25 @@ impl Destination {
         let mut node = None;
         self.ask_all(&mut node, 0, &[vec![b"DBSIZE".to_vec()]])?;
         contents::databases(&self.address, node.as_mut().expect("it has just answered"))
+    }
+
+    /// Calls `see` with each page of a database's keys, until it fails.
+    pub fn scan(
+        &self,
+        database: u32,
+        mut see: impl FnMut(&[&[u8]]) -> Result<(), Failure>,
+    ) -> Result<(), Failure> {
+        let (mut node, mut cursor) = (None, b"0".to_vec());
+        loop {
+            let request = vec![b"SCAN".to_vec(), cursor, b"COUNT".to_vec(), KEYS_COUNT.to_vec()];
+            let replies = self.ask_all(&mut node, database, &[request])?;
+            let (next, keys) = page(&replies[0]);
+            see(&Vec::from_iter(strings(keys)))?;
+            match next {
+                Some(next) => cursor = next.to_vec(),
+                None => return Ok(()),
+            }
+        }
     }
 
     /// Repeats an attempt while it is refused for now.

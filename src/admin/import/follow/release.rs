@@ -13,8 +13,7 @@ use crate::admin::reply::{items, number, page, strings};
 /// What to do if the release has not run to its end.
 pub const REMEDY: &str = "keys do not expire until `nodesync import --release-ttls` has run";
 
-/// The keys of one page, and the fields of one page of each hash.
-const KEYS_COUNT: &[u8] = b"2000";
+/// The fields of one page of each hash.
 const FIELDS_COUNT: &[u8] = b"200";
 
 type Words = Vec<Vec<u8>>;
@@ -63,20 +62,15 @@ struct Release<'a> {
 impl Release<'_> {
     /// Returns the number of released expiries.
     fn run(mut self, held: Held) -> Result<usize, Failure> {
-        let (mut cursor, mut count) = (b"0".to_vec(), 0);
-        loop {
-            let reply = self.ask_all(&[words(&[b"SCAN", &cursor, b"COUNT", KEYS_COUNT])])?;
-            let (next, keys) = page(&reply[0]);
-            let keys: Vec<&[u8]> = strings(keys).collect();
+        let mut count = 0;
+        self.destination.scan(self.database, |keys| {
             if held == Held::Fields {
-                count += self.release_fields(&keys)?;
+                count += self.release_fields(keys)?;
             }
-            count += self.release_keys(&keys)?;
-            match next {
-                Some(next) => cursor = next.to_vec(),
-                None => return Ok(count),
-            }
-        }
+            count += self.release_keys(keys)?;
+            Ok(())
+        })?;
+        Ok(count)
     }
 
     fn release_keys(&mut self, keys: &[&[u8]]) -> Result<usize, Failure> {

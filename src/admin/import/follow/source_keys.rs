@@ -22,11 +22,7 @@ use super::apply::{Applier, Unit};
 use crate::admin::import::destination::Destination;
 use crate::admin::import::found::excerpt;
 use crate::admin::import::seen_keys::SeenKeys;
-use crate::admin::reply::{page, strings};
 use crate::admin::{Failure, indexes};
-
-/// The keys of one page of a scan.
-const KEYS_COUNT: &[u8] = b"2000";
 
 /// A key with its database.
 type Name<'c> = (u32, &'c [u8]);
@@ -164,23 +160,14 @@ impl<'a> SourceKeys<'a> {
         command: &Command,
         see: impl Fn(&mut Applier<'a>, &[&[u8]]) -> Result<(), Failure>,
     ) -> Result<(), Failure> {
-        let mut cursor = b"0".to_vec();
-        loop {
-            let request = vec![b"SCAN".to_vec(), cursor, b"COUNT".to_vec(), KEYS_COUNT.to_vec()];
-            let replies = self.ask_all(database, &[request])?;
-            let (next, keys) = page(&replies[0]);
-            let keys: Vec<&[u8]> = strings(keys).collect();
-            for &key in &keys {
+        self.destination.scan(database, |keys| {
+            for &key in keys {
                 if !self.contains((database, key))? {
                     return Err(refusal(command, (database, key)));
                 }
             }
-            see(&mut self.applier, &keys)?;
-            match next {
-                Some(next) => cursor = next.to_vec(),
-                None => return Ok(()),
-            }
-        }
+            see(&mut self.applier, keys)
+        })
     }
 
     fn ask_all(&mut self, database: u32, requests: &[Vec<Vec<u8>>]) -> Result<Vec<Reply>, Failure> {
