@@ -45,6 +45,7 @@
 //! | `search` | runs queries on the indexes |
 //! | `feed` | keeps the latest changes, for CHANGES and for replicas of Redis |
 //! | `wait` | serves WAIT and WAITAOF |
+//! | `lease` | keeps a lagging node from admitting commands by revoked rights |
 //! | `discovery` | leads the clients of Sentinel to the leader |
 //! | `error_counts` | counts the error replies for INFO |
 //!
@@ -70,6 +71,7 @@ mod error_counts;
 mod feed;
 mod follow;
 mod forwarding;
+mod lease;
 mod node_view;
 mod pubsub;
 mod search;

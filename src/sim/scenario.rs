@@ -137,6 +137,8 @@ pub enum Scenario {
     MemoryWaits,
     /// Reads and scripts at a lagging follower see an acknowledged write, also after OOM.
     LaggingReads,
+    /// A node that is frozen, cut off or slow admits no strong command by revoked rights.
+    Revocations,
     /// Workers drain their queues while a follower with a lower `maxmemory` replays its log.
     ReplayingFollower,
     /// A follower whose process is full has data and computations refused, until it has shrunk.

@@ -378,6 +378,8 @@ impl<'a> Conversation<'a> {
             Replica::new(Now(0), settings, Recovered::default(), Rng::new(1), &CommandClassifier);
         let (trace, questions, job, is_update) = Default::default();
         let (status, shared) = (replica.status(), Writer::new().store());
+        // A node without peers never lags.
+        shared.users().extend_lease(Now(u64::MAX));
         let node = FakeNode { setting, status, shared, trace, questions, job, is_update };
         let mut conversation =
             Conversation { connection, node, received: 0, output: Vec::new(), closed: false };

@@ -154,6 +154,8 @@ impl FakeNode {
 
     fn new(store: RefCell<LoggedStore>) -> FakeNode {
         let shared = store.borrow().writer.store();
+        // A node without peers never lags.
+        shared.users().extend_lease(Now(u64::MAX));
         let settings = Settings::new(NodeId(5001), (5001..=5005).map(NodeId).collect());
         let replica =
             Replica::new(Now(0), settings, Recovered::default(), Rng::new(1), &CommandClassifier);

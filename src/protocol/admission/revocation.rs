@@ -33,6 +33,16 @@ impl ConnState {
         self.profile.user != before
     }
 
+    /// True if the client may have lost a right or its login since its latest command.
+    pub fn has_lost_rights(&mut self) -> bool {
+        let former = Arc::clone(self.profile.user.rights());
+        let had_login = self.profile.is_authenticated;
+        self.follow_users();
+        let rights = self.profile.user.rights();
+        let keeps_rights = Arc::ptr_eq(rights, &former) || rights.keeps_rights_of(&former);
+        !keeps_rights || had_login && !self.profile.is_authenticated
+    }
+
     #[cold]
     fn apply_users(&mut self, revision: u64) {
         let AccessControl { users, .. } = &self.server_info.access;

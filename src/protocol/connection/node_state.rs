@@ -20,6 +20,8 @@ pub struct NodeState {
     pub has_restored_databases: bool,
     /// The error for commands that add data, while the node lacks memory or disk space.
     pub growth_refusal: Option<Rejected>,
+    /// False if the node's users may lack a revocation that has been acknowledged.
+    pub has_lease: bool,
     /// True if the cluster has several Raft groups.
     pub has_groups: bool,
     /// The hash slots of other groups. Set only for a Redis Cluster client, which gets MOVED for
@@ -41,6 +43,7 @@ impl Default for NodeState {
             is_level_pending: false,
             has_restored_databases: false,
             growth_refusal: None,
+            has_lease: true,
             has_groups: false,
             foreign_slots: None,
             refuses_writes: false,

@@ -69,5 +69,5 @@ pub use peers::{latency, timeouts};
 pub use raft::members_by;
 pub use requests::{claims, delegation, pending};
 pub use settings::{BufferBounds, Settings};
-pub use status::{PeerStatus, QueueSizes, RoleName, Status};
+pub use status::{CommitBound, PeerStatus, QueueSizes, RoleName, Status};
 pub use stored::StoredAppend;

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use nodesync_base::clock::Now;
 use nodesync_base::types::{Index, Level, NodeId, Term, Version};
 
 use super::Cause;
@@ -180,6 +181,17 @@ pub struct PeerStatus {
     /// At a leader: the peer has synced and applied the log up to here. Below level 11 no peer
     /// reports what it has applied, so its sync must do.
     pub applied: Option<Index>,
+    /// At any node: the highest applied index in the peer's heartbeats. 0 below level 11.
+    pub reported_applied: Index,
+}
+
+/// No entry after `index` was committed before `time`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct CommitBound {
+    /// A time on this node's clock.
+    pub time: Now,
+    /// An index that need not be committed.
+    pub index: Index,
 }
 
 impl PeerStatus {
@@ -208,6 +220,7 @@ impl PeerStatus {
             matched: known_match(id, peer, raft),
             progress: raft.progress(id).map(|it| (it.matched, it.state_name())),
             applied: raft.applied_by(id),
+            reported_applied: peer.applied(),
         }
     }
 

@@ -97,6 +97,7 @@ use self::waits::cold_window::ColdReplyWaits;
 use self::waits::read_tasks::ReadTasks;
 use self::waits::reading::ReadWait;
 use self::waits::retrying::Retry;
+use self::waits::users_check::UsersCheck;
 use crate::batching::coalescer::{Coalescer, LoopClient, RequestTag, Requester};
 use crate::cold::write_loads::WriteLoads;
 use crate::completion::ClientAnswer;
@@ -153,6 +154,7 @@ pub struct Connection {
     awaited: Option<AwaitedEntry>,
     /// True if the run, or a command that waits for the feature level, has had a ReadIndex.
     has_read_index: bool,
+    users_check: UsersCheck,
     /// Set once a read of the run has needed a reader thread.
     read_tasks: Option<Box<ReadTasks>>,
     /// With NOLOOP: the sources of changes that hold only writes of the run. `None` if its entries
@@ -238,6 +240,7 @@ impl Connection {
             launched: Now::default(),
             awaited: None,
             has_read_index: false,
+            users_check: UsersCheck::Passed,
             read_tasks: None,
             own_changes: None,
             uncached: Vec::new(),

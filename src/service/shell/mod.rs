@@ -48,6 +48,7 @@ use nodesync_store::{Snapshot, Store};
 
 use crate::completion::{Answer, Answers, ReplyTo};
 use crate::forwarding::forwarded::{ForwardedRequest, Forwarder};
+use crate::lease::LeaseRenewal;
 use crate::shell::outside::{ApplyWork, Delegate, Outside};
 
 /// The time between two checks for cancelled writes. Each check costs system calls. A check matters
@@ -107,6 +108,7 @@ pub struct Shell {
     /// A snapshot that has just arrived, kept for the `Apply::Restore` that the same step may
     /// decide.
     arrived: Option<Box<Snapshot>>,
+    lease: LeaseRenewal,
     /// The deadlines of the election and drain alarms (timers), as the threads that watch them know
     /// them.
     election_at: Now,
@@ -193,6 +195,7 @@ impl Shell {
             forwarder: None,
             delegate: None,
             arrived: None,
+            lease: LeaseRenewal::default(),
             election_at: Now(u64::MAX),
             drain_at: Now(u64::MAX),
             in_turn: false,
@@ -261,6 +264,9 @@ impl Shell {
     /// Steps the replica.
     pub fn step(&mut self, now: Now, input: Input) {
         self.drop_cancelled(now);
+        if matches!(input, Input::Alarm(Alarm::Heartbeat)) {
+            self.lease.renew(now, self.replica.commit_bound(now), &self.store);
+        }
         self.replica.step(now, input, &mut self.effects);
     }
 

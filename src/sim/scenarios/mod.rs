@@ -8,6 +8,7 @@ mod means;
 mod members;
 mod minority;
 mod requests;
+mod revocations;
 mod slowness;
 mod storage;
 mod switchover;
@@ -31,6 +32,7 @@ use self::requests::{
     leave_during_pop, let_script_time_out, read_at_lagging_follower, stamp_first_part_only,
     swap_many_keys, work_beside_a_replay,
 };
+use self::revocations::revoke_beside_lagging_nodes;
 use self::slowness::{fail_over_slowly, lose_the_lead_repeatedly, pause_again_and_again};
 use self::storage::{
     cut_power_twice, damage_the_log, race_with_cold_values, refuse_overwrites,
@@ -50,6 +52,7 @@ pub fn play(stage: &mut impl Stage, scenario: Scenario, options: &Options) -> Re
     await_level(stage, stage.plan().initial_level());
     match scenario {
         Scenario::LaggingReads => read_at_lagging_follower(stage),
+        Scenario::Revocations => revoke_beside_lagging_nodes(stage),
         Scenario::ReplayingFollower => work_beside_a_replay(stage),
         Scenario::FullProcess => fill_a_process(stage),
         Scenario::MinorityMemory => {

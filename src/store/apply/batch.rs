@@ -291,12 +291,21 @@ fn change_user(metadata: &SharedMetadata, name: &[u8], rules: Option<&[&[u8]]>) 
     let Some(name) = std::str::from_utf8(name).ok().filter(|name| is_user_name(name)) else {
         return Outcome::Failed(Failure::Rule(RuleError::Syntax));
     };
-    metadata.users.change(|users| match rules {
-        None => Outcome::Integer(users.delete(name).into()),
-        Some(rules) => match users.change(name, rules.iter().copied()) {
-            Ok(()) => Outcome::Done,
-            Err((_, error)) => Outcome::Failed(Failure::Rule(error)),
-        },
+    metadata.users.change(|users| {
+        let Some(rules) = rules else { return Outcome::Integer(users.delete(name).into()) };
+        let former = users.get(name);
+        if let Err((_, error)) = users.change(name, rules.iter().copied()) {
+            return Outcome::Failed(Failure::Rule(error));
+        }
+        match (former, users.get(name)) {
+            // A change without an effect may repeat a revocation whose reply was lost.
+            (Some(former), Some(user))
+                if !user.keeps_rights_of(&former) || user.rules() == former.rules() =>
+            {
+                Outcome::Names(vec![name.as_bytes().into()])
+            }
+            _ => Outcome::Done,
+        }
     })
 }
 

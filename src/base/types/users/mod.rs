@@ -28,6 +28,7 @@ use xxhash_rust::xxh3::xxh3_64;
 use super::declarations::Declarations;
 use super::patterns::Patterns;
 use super::{Database, Index, Level, Metadata, Replicated};
+use crate::clock::Now;
 use crate::codec::{ByteForm, Malformed, Reader, put_bytes};
 
 pub use file::{AclFile, AclFileUse};
@@ -102,6 +103,32 @@ impl Grants {
             && self.allow_all_keys()
             && self.allow_all_channels()
             && self.databases.is_none()
+    }
+
+    /// True if these allow all that `former` does. It compares the rules, so it may miss that a new
+    /// pattern or category includes a former one.
+    fn include(&self, former: &Grants) -> bool {
+        let has_key = |(pattern, wanted): (&[u8], &KeyAccess)| {
+            let rights = [self.keys.of_all_names(), self.keys.get(pattern)];
+            rights.into_iter().flatten().any(|access| access.covers(*wanted))
+        };
+        let has_channel = |(pattern, ()): (&[u8], &())| {
+            self.allow_all_channels() || self.channels.get(pattern).is_some()
+        };
+        let has_databases = match (&self.databases, &former.databases) {
+            (None, _) => true,
+            (Some(_), None) => false,
+            (Some(own), Some(former)) => former.iter().all(|it| own.binary_search(it).is_ok()),
+        };
+        let only_adds_commands = self.all_commands == former.all_commands
+            && self
+                .commands
+                .strip_prefix(&former.commands[..])
+                .is_some_and(|added| added.iter().all(|(is_allowed, _)| *is_allowed));
+        (only_adds_commands || self.all_commands && self.commands.is_empty())
+            && has_databases
+            && former.keys.iter().all(has_key)
+            && former.channels.iter().all(has_channel)
     }
 
     /// True if this database may be used.
@@ -190,6 +217,16 @@ impl User {
     /// True if there is nothing that the user may not do.
     pub fn is_unlimited(&self) -> bool {
         self.is_on && self.grants.iter().any(Grants::are_unlimited)
+    }
+
+    /// True if a connection of the user `former` has certainly lost no right by becoming this user.
+    pub fn keeps_rights_of(&self, former: &User) -> bool {
+        let mut selectors = self.grants.iter().zip(&former.grants);
+        !former.is_on
+            || self.is_on
+                && self.life == former.life
+                && self.grants.len() >= former.grants.len()
+                && selectors.all(|(own, former)| own.include(former))
     }
 
     /// True if one of its selectors is kept to some databases.
@@ -333,6 +370,8 @@ pub struct AwaitedUsers {
     index: AtomicU64,
     /// True until the cluster has taken the node's ACL file.
     file: AtomicBool,
+    /// The end of the node's lease (`service/lease.rs`), in the microseconds of [`Now`].
+    lease_end: AtomicU64,
 }
 
 impl Metadata for Users {
@@ -428,6 +467,18 @@ impl Replicated<Users> {
     /// True if connections may go by these users.
     pub fn are_known(&self) -> bool {
         !self.local.file.load(Ordering::Acquire) && self.are_current()
+    }
+
+    /// Until this time, these users have each revocation that a client has seen acknowledged.
+    #[inline]
+    pub fn lease_end(&self) -> Now {
+        // Pairs with the release in `extend_lease`: the reader then gets the users of that lease.
+        Now(self.local.lease_end.load(Ordering::Acquire))
+    }
+
+    /// Lets the lease last at least until `end`.
+    pub fn extend_lease(&self, end: Now) {
+        self.local.lease_end.fetch_max(end.0, Ordering::Release);
     }
 
     /// The log is applied up to `index`.

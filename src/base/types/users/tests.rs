@@ -183,3 +183,32 @@ proptest! {
         prop_assert!(reader.is_empty());
     }
 }
+
+#[test]
+fn a_change_keeps_the_rights_only_if_it_takes_none_away() {
+    let keeps_rights = |rules: &str| {
+        let mut users = Users::default();
+        users.change("u", split_rules(b"on >a ~k* %R~r &c db=1,2 +@read -get (~s +set)")).unwrap();
+        let changed = users.changed("u", split_rules(rules.as_bytes())).unwrap();
+        changed.keeps_rights_of(&users.get("u").unwrap())
+    };
+    for gain in
+        [">b", "<a", "~x", "%W~r", "allkeys", "allchannels", "alldbs", "+set", "+@all", "(~t)"]
+    {
+        assert!(keeps_rights(gain), "{gain}");
+    }
+    for loss in [
+        "off",
+        "resetkeys ~k*",
+        "resetkeys %R~*",
+        "resetchannels &d",
+        "db=1",
+        "-mget",
+        "-@all",
+        "+@all -mget",
+        "clearselectors",
+        "clearselectors (~s +get)",
+    ] {
+        assert!(!keeps_rights(loss), "{loss}");
+    }
+}

@@ -11,7 +11,9 @@ use super::Replica;
 use crate::replica::eventual::stamper;
 use crate::replica::peers::Peer;
 use crate::replica::peers::timeouts::Timeouts;
-use crate::replica::{LogRead, PeerStatus, QueueSizes, RepairStatus, RoleName, Status};
+use crate::replica::{
+    CommitBound, LogRead, PeerStatus, QueueSizes, RepairStatus, RoleName, Status,
+};
 
 impl Replica {
     /// The node that this node follows (itself, if it leads).
@@ -33,6 +35,11 @@ impl Replica {
     /// The term, the last index of the log, and the last one that is known to be committed.
     pub fn position(&self) -> (Term, Index, Index) {
         (self.raft.term(), self.raft.log().last_index(), self.raft.commit())
+    }
+
+    /// A bound on the group's commit index at a recent time, which needs no leader.
+    pub fn commit_bound(&self, now: Now) -> Option<CommitBound> {
+        self.peers.commit_bound(now, &self.raft)
     }
 
     /// The snapshot that the log builds on, once all jobs so far are durable.

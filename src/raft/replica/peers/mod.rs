@@ -8,11 +8,11 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use nodesync_base::clock::Now;
-use nodesync_base::types::{Level, MemberRole, Members, NodeId};
+use nodesync_base::types::{Index, Level, MemberRole, Members, NodeId};
 
-use super::Heartbeat;
 use super::detector::Liveness;
 use super::raft::Raft;
+use super::{CommitBound, Heartbeat};
 use latency::PeerLatency;
 
 /// The latest news of a peer, from its heartbeats and from the detector.
@@ -28,6 +28,11 @@ pub(super) struct Peer {
     heard_at: Now,
     log_limit: u64,
     is_standby: bool,
+    /// The last index of its log at some moment, and the earliest time on this node's clock that
+    /// this moment can have had. Only a voter's log counts.
+    log_end: Option<(Index, Now)>,
+    /// The highest index that it has reported as applied.
+    applied: Index,
 }
 
 impl Peer {
@@ -41,6 +46,8 @@ impl Peer {
             heard_at: now,
             log_limit: u64::MAX,
             is_standby: false,
+            log_end: None,
+            applied: 0,
         }
     }
 
@@ -59,6 +66,10 @@ impl Peer {
 
     pub fn latency(&self) -> &PeerLatency {
         &self.latency
+    }
+
+    pub fn applied(&self) -> Index {
+        self.applied
     }
 
     /// The value of `Log::bytes_taken` at which its disk has no headroom.
@@ -85,6 +96,15 @@ impl Peer {
         self.heartbeat = Some(heartbeat.clone());
         self.heard_at = now;
         self.log_limit = log_limit;
+        self.applied = self.applied.max(heartbeat.applied);
+        // The arrival proves nothing: the heartbeat may have waited while this node was frozen.
+        // But it has left no earlier than the time that it echoes.
+        if let Some(timing) = &heartbeat.timing
+            && heartbeat.voter
+            && (1..=now.0).contains(&timing.echo)
+        {
+            self.log_end = Some((heartbeat.last, Now(timing.echo)));
+        }
         self.latency.measure(now, heartbeat.timing.as_deref().copied(), interval)
     }
 }
@@ -243,6 +263,19 @@ impl Peers {
     pub fn live_heartbeats(&self) -> impl Iterator<Item = &Heartbeat> {
         let live = self.counted().filter(|(_, peer)| peer.is_alive());
         live.filter_map(|(_, peer)| peer.heartbeat.as_ref())
+    }
+
+    /// The latest bound that the heartbeats of a majority give. `None` until they have been heard.
+    pub fn commit_bound(&self, now: Now, raft: &Raft) -> Option<CommitBound> {
+        let log_end = |id| match self.get(id) {
+            Some(peer) => peer.log_end,
+            None => raft.is_voter().then(|| (raft.log().last_index(), now)),
+        };
+        let time = Now(raft.reached_by_majority(|id| log_end(id).map_or(0, |(_, time)| time.0)));
+        // A committed entry is in the log of some member of each majority (Raft §5.4.1).
+        let ends = raft.members().iter().filter(|it| it.is_voter()).filter_map(|it| log_end(it.id));
+        let index = ends.filter(|(_, at)| *at >= time).map(|(last, _)| last).max()?;
+        (time > Now(0)).then_some(CommitBound { time, index })
     }
 
     /// True if the leader has committed entries that this node lacks.

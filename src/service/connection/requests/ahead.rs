@@ -35,7 +35,7 @@ impl Connection {
         if self.reader.is_empty() && !self.runs.has_open_ahead() {
             return false;
         }
-        self.state.follow_users();
+        self.follow_users();
         if !self.may_run_ahead() || self.runs.expects_long_replies() {
             return false;
         }
@@ -93,6 +93,7 @@ impl Connection {
         let is_long = self.long.has_permit() || self.transaction.queued_len() >= UNREAD_BYTES_MAX;
         is_first_of_chain
             && self.state.overlaps_runs()
+            && self.has_current_users()
             && !self.state.closing
             && !is_long
             && is_reading

@@ -82,7 +82,7 @@ impl Connection {
             self.advance();
             return self.launch_next();
         }
-        self.state.follow_users();
+        self.follow_users();
         loop {
             // Delay the client before the reply is written, so that each guess of a password costs
             // this time.

@@ -32,6 +32,11 @@ impl Connection {
         if !node.level.rules().has_databases {
             node.has_restored_databases = view.store().published.has_other_databases();
         }
+        // The time of the turn would not do: the node may have been frozen since, and have read
+        // these requests afterwards.
+        if !self.reader.is_empty() {
+            node.has_lease = view.now() < view.store().users().lease_end();
+        }
         node.has_groups = view.store().has_groups();
         node.refuses_writes = view.store().following.refuses_writes();
         node.is_at_standby = view.is_standby();

@@ -1,18 +1,21 @@
 //! A run (a batch of commands) or a request to the node may not be allowed to begin yet. It waits
 //! until CLIENT PAUSE ends. It waits up to a deadline if the node has just started, the cluster's
-//! feature level is unknown, or a long request lacks memory. And a wrong password delays its reply.
+//! feature level is unknown, or a long request lacks memory. A node that may lag first checks the
+//! user's rights (`users_check`). And a wrong password delays its reply.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use nodesync_base::clock::Now;
-use nodesync_base::types::{Founding, Index, Rejected};
+use nodesync_base::types::{Founding, Index, Rejected, Unserved};
 use nodesync_commands::Command;
 use nodesync_protocol::{NodeRequest, Reply, ScriptCall};
 use nodesync_store::Store;
 
-use super::{Wait, must_await_progress, waiting_time};
+use super::users_check::{NeededMajority, UsersCheck};
+use super::{OTHER_RIGHTS, Wait, must_await_progress, waiting_time};
 use crate::completion::ClientAnswer;
+use crate::connection::replies::WriteResults;
 use crate::connection::runs::run::Run;
 use crate::connection::{Connection, Next};
 use crate::node_view::{NodeView, RunKind, is_level_awaited};
@@ -36,12 +39,16 @@ const WRONG_PASSWORD_DELAY_MIN: Duration = Duration::from_millis(100);
 /// The longest delay after a wrong password.
 const WRONG_PASSWORD_DELAY_MAX: Duration = Duration::from_secs(1);
 
-/// The decision about a run or a request that CLIENT PAUSE or the node's start holds back.
+/// The decision about a run or a request that may not begin now.
 pub(super) enum Hold {
     /// The client tries again when the node wakes it, or at this time.
     Until(Now),
+    /// The client tries again after a ReadIndex, which brings the latest users.
+    ReadIndex,
     /// The client must wait no longer, and gets this error.
-    Refused(Rejected),
+    Refused(Unserved),
+    /// The user has lost rights since the node has admitted its commands.
+    Revoked,
 }
 
 impl Hold {
@@ -51,6 +58,7 @@ impl Hold {
         view: &impl NodeView,
         paused_until: Option<Now>,
         is_too_early: impl Fn() -> bool,
+        majority: impl Fn() -> NeededMajority,
     ) -> Option<Hold> {
         let (until, refusal) = match paused_until {
             Some(until) => (until, view.is_stopping().then_some(Rejected::Stopping)),
@@ -58,25 +66,33 @@ impl Hold {
                 let until = conn.launched + LOADING_WAIT_MAX;
                 (until, (view.now() >= until).then_some(Rejected::Loading))
             }
-            None => return None,
+            None if matches!(conn.users_check, UsersCheck::Passed) => return None,
+            None => return conn.users_check.hold(view, majority()),
         };
-        Some(refusal.map_or(Hold::Until(until), Hold::Refused))
+        Some(refusal.map_or(Hold::Until(until), |rejected| Hold::Refused(rejected.into())))
     }
 
     #[cold]
     pub fn apply_to_run(self, conn: &mut Connection, view: &impl NodeView) -> Option<Next> {
         let why = match self {
             Hold::Until(until) => return conn.sleep_until(until),
-            Hold::Refused(rejected) => rejected.into(),
+            Hold::ReadIndex => return Some(Next::Ask(Request::Read)),
+            Hold::Refused(why) => Some(why),
+            Hold::Revoked => None,
         };
         view.end_wait();
         // Such a run may have been sent early, and has registered its written keys then.
         if matches!(conn.run().kind(), RunKind::Write | RunKind::Script) {
             conn.end_tracked_writes(view);
         }
-        match conn.run().kind() {
-            RunKind::Stamp => conn.finish_stamp(Err(why), None),
-            _ => conn.finish_write(Err(why), None),
+        match (why, conn.run().kind()) {
+            (Some(why), RunKind::Stamp) => conn.finish_stamp(Err(why), None),
+            (Some(why), _) => conn.finish_write(Err(why), None),
+            // This refusal spares no eventual command of the run.
+            (None, _) => {
+                conn.runs.current.refuse(Reply::error(OTHER_RIGHTS), usize::MAX);
+                conn.take_results(WriteResults::default());
+            }
         }
         conn.note_time(view);
         Some(Next::Flush)
@@ -89,12 +105,14 @@ impl Hold {
         view: &impl NodeView,
         request: NodeRequest,
     ) -> Option<Next> {
-        let rejected = match self {
+        let refusal = match self {
             Hold::Until(until) => return conn.hold_request(request, until),
-            Hold::Refused(rejected) => rejected,
+            Hold::ReadIndex => return conn.after_read(Wait::NodeRequest(Box::new(request))),
+            Hold::Refused(why) => Reply::Unserved(why),
+            Hold::Revoked => Reply::error(OTHER_RIGHTS),
         };
         view.end_wait();
-        conn.reply(view, Reply::Unserved(rejected.into()));
+        conn.reply(view, refusal);
         Some(Next::Flush)
     }
 }
@@ -104,7 +122,8 @@ impl Hold {
 pub(super) fn hold_of_run(conn: &Connection, view: &impl NodeView, batch: &[u8]) -> Option<Hold> {
     let (run, kind) = (conn.run(), conn.run().kind());
     let paused_until = view.paused_until(|| changes_data(view, run, kind, batch));
-    Hold::of(conn, view, paused_until, || is_too_early_for_run(view, kind))
+    let majority = || NeededMajority::of_run(run, view.store(), batch);
+    Hold::of(conn, view, paused_until, || is_too_early_for_run(view, kind), majority)
 }
 
 /// True if an early run may not be sent yet as a run of this `kind`.
@@ -132,7 +151,8 @@ pub(super) fn hold_of_request(
         NodeRequest::Search(call) => view.paused_until(|| call.row.is_write()),
         _ => view.paused_until(|| false),
     };
-    Hold::of(conn, view, paused_until, || is_too_early_for_request(view, request))
+    let majority = || NeededMajority::of_request(request, view.store());
+    Hold::of(conn, view, paused_until, || is_too_early_for_request(view, request), majority)
 }
 
 /// True if CLIENT PAUSE WRITE holds back the run. `batch` has the commands of a write.

@@ -1,12 +1,13 @@
-//! WAIT, WAITAOF, CHANGES, MEMBER, MIGRATE, SAVE, `INFO keysizes` and SENTINEL wait for an event of
-//! the node, not for the answer to a request. Each poll checks for the event. If it has not come,
-//! the client sleeps until the node wakes it, or until a time at which it checks again.
+//! WAIT, WAITAOF, CHANGES, MEMBER, MIGRATE, SAVE, `INFO keysizes`, SENTINEL and a revocation of
+//! rights wait for an event of the node, not for the answer to a request. Each poll checks for the
+//! event. If it has not come, the client sleeps until the node wakes it, or until a time at which
+//! it checks again.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use nodesync_base::clock::Now;
-use nodesync_base::types::{MemberChange, Unknown};
+use nodesync_base::types::{Index, MemberChange, Unknown};
 use nodesync_protocol::{MigrateRequest, NodeRequest, Reply};
 use nodesync_raft::replica::RoleName;
 use nodesync_store::{Pending, ReaderJob, Store};
@@ -15,6 +16,7 @@ use super::{OTHER_RIGHTS, must_await_progress, waiting_time};
 use crate::connection::{Connection, Next};
 use crate::discovery::sentinel::ELECTION_WAIT_MAX;
 use crate::feed::{ChangesCursor, ChangesProgress, NO_FEED};
+use crate::lease::REVOCATION_WAIT_MAX;
 use crate::node_view::{NodeView, Signal};
 use crate::wait::{Holding, ReplicaWait, SyncWait};
 
@@ -28,10 +30,16 @@ const BACKLOG_PAUSE: Duration = Duration::from_millis(20);
 /// The time between two checks of a running SAVE.
 const SAVE_PAUSE: Duration = Duration::from_millis(10);
 
+/// The time between two checks of a revocation. No event reports a heartbeat at a follower.
+const REVOCATION_PAUSE: Duration = Duration::from_millis(10);
+
 /// The event that a command waits for.
 pub(crate) enum AwaitedEvent {
     /// WAIT and WAITAOF: enough nodes hold the writes.
     Replicas(Box<SyncWait>),
+    /// A change of users has taken rights away, and no member admits a strong command by them any
+    /// more. The reply is that of the change.
+    Revocation(Box<(ReplicaWait, Reply)>),
     /// INFO: a reader thread has visited all keys.
     KeySizes(Pending<Reply>),
     /// CHANGES: a key has changed.
@@ -72,10 +80,21 @@ impl AwaitedEvent {
         Self::Replicas(Box::new(SyncWait { wait, is_local, undrained }))
     }
 
+    /// The event of a revocation that the log has just committed as `index`.
+    pub fn revocation(view: &impl NodeView, index: Index, reply: Reply) -> Self {
+        let (replicas, deadline) = (view.status().peers.len(), view.now() + REVOCATION_WAIT_MAX);
+        let wait = ReplicaWait { replicas, holding: Holding::Applied, index, deadline };
+        Self::Revocation(Box::new((wait, reply)))
+    }
+
     /// Ends the command if the event has come.
     pub fn poll(&mut self, conn: &mut Connection, view: &impl NodeView) -> Option<Next> {
         match self {
             AwaitedEvent::Replicas(sync) => await_replicas(conn, view, sync),
+            AwaitedEvent::Revocation(revocation) => {
+                let (wait, reply) = &**revocation;
+                await_revocation(conn, view, wait, reply)
+            }
             AwaitedEvent::KeySizes(info) => match info.take() {
                 Some(reply) => conn.reply(view, reply),
                 None => conn.sleep_until_woken(view),
@@ -127,6 +146,28 @@ fn await_replicas(
         return None;
     }
     conn.sleep_until(sync.wait.deadline)
+}
+
+/// Replies once all members have applied a revocation, or their [leases](crate::lease) have ended.
+fn await_revocation(
+    conn: &mut Connection,
+    view: &impl NodeView,
+    wait: &ReplicaWait,
+    reply: &Reply,
+) -> Option<Next> {
+    let status = view.status();
+    // This node does not learn what the members of other groups have applied.
+    let knows_all = !view.store().has_groups();
+    let is_applied = knows_all && status.peers.iter().all(|it| it.reported_applied >= wait.index);
+    if is_applied || view.now() >= wait.deadline || view.is_stopping() {
+        view.end_wait();
+        return conn.reply(view, reply.clone());
+    }
+    // A leader asks its followers, and so need not wait for their heartbeats.
+    if knows_all && status.role == RoleName::Leader && view.level().rules().reports_applied {
+        view.wake_at(&Signal::Replicas(*wait));
+    }
+    conn.sleep_until(wait.deadline.min(view.now() + REVOCATION_PAUSE))
 }
 
 /// Lets a reader thread add the section `Keysizes` to the other sections of INFO.

@@ -7,7 +7,8 @@ use std::time::Duration;
 use nodesync_base::types::{Outcome, Rejected, Unserved};
 use nodesync_protocol::{Changes, ChangesAroundPolicy, NodeRequest, Reply};
 
-use super::OTHER_RIGHTS;
+use super::events::AwaitedEvent;
+use super::{OTHER_RIGHTS, Wait};
 use crate::completion::ClientAnswer;
 use crate::connection::{Connection, Next};
 use crate::forwarding::forwarded::{ForwardedRequest, ListenRequest};
@@ -19,8 +20,12 @@ const SAVE_PAUSE: Duration = Duration::from_millis(50);
 
 /// The purpose of the one request that a command waits for.
 pub(crate) enum Exchange {
-    /// A change of users, of the Redis source or of a slot migration goes through the log.
+    /// A change of the Redis source or of a slot migration goes through the log.
     Administer,
+    /// ACL SETUSER or ACL DELUSER goes through the log.
+    ChangeUsers,
+    /// The file of ACL LOAD goes through the log.
+    LoadUsers,
     /// The log checks that the file of ACL SAVE has the latest users.
     SaveUsers,
     /// The eviction policy of a CONFIG SET goes through the log.
@@ -58,7 +63,17 @@ impl Exchange {
                 }
                 Reply::error("TRYAGAIN the ACL file lacks the latest changes of users")
             }
-            (Exchange::Administer | Exchange::SaveUsers, answer) => reply_of(answer),
+            (_, ClientAnswer::Outcomes(all, entry)) if self.may_have_revoked(&all) => {
+                let reply = reply_of(ClientAnswer::Outcomes(all, entry));
+                return conn.begin_wait(Wait::Event(AwaitedEvent::revocation(view, entry, reply)));
+            }
+            (
+                Exchange::Administer
+                | Exchange::ChangeUsers
+                | Exchange::LoadUsers
+                | Exchange::SaveUsers,
+                answer,
+            ) => reply_of(answer),
             (Exchange::ChangePolicy(others), answer) => {
                 end_policy_change(conn, view, others, reply_of(answer))
             }
@@ -71,6 +86,16 @@ impl Exchange {
             _ => Reply::Unserved(Rejected::Stopping.into()),
         };
         conn.reply(view, reply)
+    }
+
+    /// True if a request with these outcomes may have taken a right from a user, or may repeat
+    /// a request that has.
+    fn may_have_revoked(&self, outcomes: &[Outcome]) -> bool {
+        outcomes.iter().any(|outcome| match self {
+            Exchange::ChangeUsers => matches!(outcome, Outcome::Names(_) | Outcome::Integer(_)),
+            Exchange::LoadUsers => *outcome == Outcome::Done,
+            _ => false,
+        })
     }
 }
 

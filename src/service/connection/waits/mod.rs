@@ -9,6 +9,7 @@
 //! | module | waits for |
 //! |---|---|
 //! | `admission` | the end of CLIENT PAUSE, of the node's start, or of a lack of memory |
+//! | `users_check` | the latest users, at a node that may lag |
 //! | `writing` | the commit of a write, or the stamps of eventual writes |
 //! | `polling` | the reads that show that a pop or a delivery would find nothing |
 //! | `reading`, `read_pass` | a ReadIndex, and then executes the reads |
@@ -35,6 +36,7 @@ pub mod retrying;
 pub mod scripting;
 mod searching;
 mod shell_requests;
+pub mod users_check;
 pub mod writing;
 
 use std::mem;
@@ -162,6 +164,10 @@ impl Wait {
         answer: ClientAnswer<'_>,
     ) -> Option<Next> {
         match self {
+            Wait::Launched | Wait::HeldWrite(_) | Wait::NodeRequest(_) => {
+                conn.finish_users_check(view, &answer);
+                None
+            }
             Wait::Read(read) => read.take(conn, view, answer),
             Wait::Write(write) => write.take(conn, view, answer),
             Wait::Poll(poll) => poll.take(conn, view, answer),

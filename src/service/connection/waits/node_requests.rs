@@ -117,11 +117,14 @@ impl Connection {
                 }
                 error => self.reply(view, error),
             },
-            NodeRequest::ChangeUsers(commands) | NodeRequest::Follow(commands) => {
+            NodeRequest::ChangeUsers(commands) => {
+                self.exchange(Exchange::ChangeUsers, Request::Write(commands))
+            }
+            NodeRequest::Follow(commands) => {
                 self.exchange(Exchange::Administer, Request::Write(commands))
             }
             NodeRequest::AclFile { saves } => {
-                let purpose = if saves { Exchange::SaveUsers } else { Exchange::Administer };
+                let purpose = if saves { Exchange::SaveUsers } else { Exchange::LoadUsers };
                 match view.answer(self.profile(), &request) {
                     Reply::Bulk(commands) => {
                         self.exchange(purpose, Request::Write(commands.to_vec().into()))
@@ -197,7 +200,7 @@ impl Connection {
     }
 
     /// Begins a wait whose first request is a ReadIndex.
-    fn after_read(&mut self, wait: Wait) -> Option<Next> {
+    pub(super) fn after_read(&mut self, wait: Wait) -> Option<Next> {
         self.wait = wait;
         Some(Next::Ask(Request::Read))
     }

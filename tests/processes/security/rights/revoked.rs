@@ -1,8 +1,11 @@
 //! Everything that stays open obeys revoked rights.
 
+use rustix::process::Signal;
+
 use super::{allowed, tenant};
 use crate::common::client::ask;
-use crate::common::cluster::Cluster;
+use crate::common::cluster::{Cluster, Node};
+use crate::common::groups::{Groups, LOWER, UPPER, key_in};
 use crate::common::{SOON, eventually, shared};
 use crate::groups::{assert_error, expect};
 use crate::indexes::search::{CREATE, fill};
@@ -71,5 +74,61 @@ fn a_watch_and_a_blocked_pop_end_with_the_rights_to_their_keys() {
         expect(admin, "LPOP a", r#""job""#);
         allowed(watcher, "MULTI");
         assert_error(&ask(watcher, "EXEC"), &["EXECABORT", "rights"]);
+    }
+}
+
+/// Revokes a user's keys at `admin` while `frozen` stands still. The user's commands then wait in
+/// the sockets of that node, beside the leader's messages. `leader` leads the group of `frozen`.
+fn revoke_beside(admin: &Node, frozen: &Node, leader: &Node, key: &str) {
+    let lines = [
+        format!("GET {key}"),
+        format!("SET {key} stolen"),
+        format!("EVAL return(redis.call('GETSET',KEYS[1],'stolen')) 1 {key}"),
+        format!("BLPOP {{{key}}}:queue 1"),
+        "ACL SETUSER app allkeys".into(),
+    ];
+    let admin = &mut admin.resp();
+    allowed(admin, &format!("ACL SETUSER app on nopass allkeys +@all; RPUSH {{{key}}}:queue job"));
+    let mut clients = lines.each_ref().map(|line| {
+        let mut client = frozen.resp();
+        eventually(&format!("the node admits {line}"), SOON, || {
+            let is_known = ask(&mut client, "AUTH app any").is_ok();
+            (is_known && ask(&mut client, &format!("GET {key}")).error().is_none()).then_some(())
+        });
+        client
+    });
+
+    frozen.signal(Signal::STOP);
+    allowed(admin, &format!("SET {key} secret; ACL SETUSER app resetkeys -acl"));
+    // On a busy machine, gossip can take longer than the reply waits.
+    let dry_run = format!("ACL DRYRUN app GET {key}");
+    eventually("the group has the change", SOON, || {
+        (!ask(&mut leader.resp(), &dry_run).is_ok()).then_some(())
+    });
+    for (client, line) in clients.iter_mut().zip(&lines) {
+        client.send(&Vec::from_iter(line.split(' '))).unwrap();
+    }
+    frozen.signal(Signal::CONT);
+    clients.iter_mut().for_each(|client| assert_error(&client.receive().unwrap(), &["NOPERM"]));
+    expect(admin, &format!("GET {key}"), r#""secret""#);
+    expect(admin, &format!("LPOP {{{key}}}:queue"), r#""job""#);
+}
+
+#[test]
+fn a_node_that_was_frozen_admits_no_command_by_revoked_rights() {
+    let _shared = shared();
+    let cluster = Cluster::start(3, &[]);
+    let [first, second, leader] = &cluster.nodes[..] else { unreachable!() };
+    revoke_beside(leader, first, leader, "key");
+    revoke_beside(first, second, leader, "key");
+}
+
+#[test]
+fn a_frozen_node_of_another_group_admits_no_command_by_revoked_rights() {
+    let _shared = shared();
+    let groups = Groups::halved([1, 3], &[]);
+    for slots in [LOWER, UPPER] {
+        let (frozen, leader) = (&groups.second.nodes[0], &groups.second.nodes[2]);
+        revoke_beside(groups.node(1), frozen, leader, &key_in(slots, "key"));
     }
 }
