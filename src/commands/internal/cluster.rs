@@ -42,9 +42,9 @@ impl<'a> Operation<'a> for ChangeMembers {
     }
 }
 
-/// ACL SETUSER → `Names` with the user if the change may be a revocation, or else `Done`.
-/// `Failed`, and nothing is done, if a rule does not fit. Without rules it is ACL DELUSER →
-/// `Integer`, 1 if there was such a user.
+/// ACL SETUSER → `Names` with the user if it may have lost a right, or else `Done`. `Failed`, and
+/// nothing is done, if a rule does not fit. Without rules it is ACL DELUSER → `Integer`, 1 if there
+/// was such a user.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ChangeUser<'a> {
     /// The user who asks, for the nodes' own logs.

@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use nodesync_base::clock::Now;
 use nodesync_base::types::{Index, Level, NodeId, Term, Version};
 
 use super::Cause;
@@ -183,15 +182,6 @@ pub struct PeerStatus {
     pub applied: Option<Index>,
     /// At any node: the highest applied index in the peer's heartbeats. 0 below level 11.
     pub reported_applied: Index,
-}
-
-/// No entry after `index` was committed before `time`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct CommitBound {
-    /// A time on this node's clock.
-    pub time: Now,
-    /// An index that need not be committed.
-    pub index: Index,
 }
 
 impl PeerStatus {

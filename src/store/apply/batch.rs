@@ -298,10 +298,7 @@ fn change_user(metadata: &SharedMetadata, name: &[u8], rules: Option<&[&[u8]]>) 
             return Outcome::Failed(Failure::Rule(error));
         }
         match (former, users.get(name)) {
-            // A change without an effect may repeat a revocation whose reply was lost.
-            (Some(former), Some(user))
-                if !user.keeps_rights_of(&former) || user.rules() == former.rules() =>
-            {
+            (Some(former), Some(user)) if !user.keeps_rights_of(&former) => {
                 Outcome::Names(vec![name.as_bytes().into()])
             }
             _ => Outcome::Done,

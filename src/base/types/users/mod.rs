@@ -17,7 +17,7 @@ mod file;
 mod rules;
 mod waiver;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, LazyLock};
@@ -120,15 +120,25 @@ impl Grants {
             (Some(_), None) => false,
             (Some(own), Some(former)) => former.iter().all(|it| own.binary_search(it).is_ok()),
         };
-        let only_adds_commands = self.all_commands == former.all_commands
-            && self
-                .commands
-                .strip_prefix(&former.commands[..])
-                .is_some_and(|added| added.iter().all(|(is_allowed, _)| *is_allowed));
-        (only_adds_commands || self.all_commands && self.commands.is_empty())
+        self.include_commands(former)
             && has_databases
             && former.keys.iter().all(has_key)
             && former.channels.iter().all(has_channel)
+    }
+
+    /// True if these allow all commands, or differ from `former` only by final rules that allow.
+    fn include_commands(&self, former: &Grants) -> bool {
+        let allows = self.commands.iter().rev().take_while(|(is_allowed, _)| *is_allowed).count();
+        let (earlier, last) = self.commands.split_at(self.commands.len() - allows);
+        // A rule replaces the earlier ones for its name, and for that command's subcommands.
+        let allowed: BTreeSet<&str> = last.iter().map(|(_, name)| &**name).collect();
+        let is_replaced = |name: &str| {
+            allowed.contains(name)
+                || name.split_once('|').is_some_and(|(command, _)| allowed.contains(command))
+        };
+        let kept = former.commands.iter().filter(|(_, name)| !is_replaced(name));
+        self.all_commands && earlier.is_empty()
+            || self.all_commands == former.all_commands && kept.eq(earlier)
     }
 
     /// True if this database may be used.

@@ -188,13 +188,30 @@ proptest! {
 fn a_change_keeps_the_rights_only_if_it_takes_none_away() {
     let keeps_rights = |rules: &str| {
         let mut users = Users::default();
-        users.change("u", split_rules(b"on >a ~k* %R~r &c db=1,2 +@read -get (~s +set)")).unwrap();
+        users
+            .change(
+                "u",
+                split_rules(b"on nopass ~k* %R~r &c db=1,2 +@read -get -acl|cat -del (~s +set)"),
+            )
+            .unwrap();
         let changed = users.changed("u", split_rules(rules.as_bytes())).unwrap();
         changed.keeps_rights_of(&users.get("u").unwrap())
     };
-    for gain in
-        [">b", "<a", "~x", "%W~r", "allkeys", "allchannels", "alldbs", "+set", "+@all", "(~t)"]
-    {
+    for gain in [
+        PW,
+        "resetpass",
+        "~x",
+        "%W~r",
+        "allkeys",
+        "allchannels",
+        "alldbs",
+        "+set",
+        "+get",
+        "+acl",
+        "+@read",
+        "+@all",
+        "(~t)",
+    ] {
         assert!(keeps_rights(gain), "{gain}");
     }
     for loss in [
@@ -205,6 +222,7 @@ fn a_change_keeps_the_rights_only_if_it_takes_none_away() {
         "db=1",
         "-mget",
         "-@all",
+        "+get -@read",
         "+@all -mget",
         "clearselectors",
         "clearselectors (~s +get)",

@@ -10,9 +10,9 @@ use std::time::Duration;
 use nodesync_base::clock::Now;
 use nodesync_base::types::{Index, Level, MemberRole, Members, NodeId};
 
+use super::Heartbeat;
 use super::detector::Liveness;
 use super::raft::Raft;
-use super::{CommitBound, Heartbeat};
 use latency::PeerLatency;
 
 /// The latest news of a peer, from its heartbeats and from the detector.
@@ -107,6 +107,15 @@ impl Peer {
         }
         self.latency.measure(now, heartbeat.timing.as_deref().copied(), interval)
     }
+}
+
+/// No entry after `index` was committed before `time`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct CommitBound {
+    /// A time on this node's clock.
+    pub time: Now,
+    /// An index that need not be committed.
+    pub index: Index,
 }
 
 /// All peers.

@@ -120,6 +120,12 @@ impl Connection {
         self.take_results(WriteResults::default());
     }
 
+    /// Like [`refuse_with`](Self::refuse_with), but spares no piggybacked command.
+    pub(crate) fn refuse_all_with(&mut self, reply: Reply) {
+        self.runs.current.refuse(reply, usize::MAX);
+        self.take_results(WriteResults::default());
+    }
+
     /// Lets the reason why the oldest run was not served answer its launched commands.
     #[cold]
     fn refuse(&mut self, unserved: Unserved) {

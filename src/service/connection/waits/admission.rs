@@ -15,7 +15,6 @@ use nodesync_store::Store;
 use super::users_check::{NeededMajority, UsersCheck};
 use super::{OTHER_RIGHTS, Wait, must_await_progress, waiting_time};
 use crate::completion::ClientAnswer;
-use crate::connection::replies::WriteResults;
 use crate::connection::runs::run::Run;
 use crate::connection::{Connection, Next};
 use crate::node_view::{NodeView, RunKind, is_level_awaited};
@@ -88,11 +87,7 @@ impl Hold {
         match (why, conn.run().kind()) {
             (Some(why), RunKind::Stamp) => conn.finish_stamp(Err(why), None),
             (Some(why), _) => conn.finish_write(Err(why), None),
-            // This refusal spares no eventual command of the run.
-            (None, _) => {
-                conn.runs.current.refuse(Reply::error(OTHER_RIGHTS), usize::MAX);
-                conn.take_results(WriteResults::default());
-            }
+            (None, _) => conn.refuse_all_with(Reply::error(OTHER_RIGHTS)),
         }
         conn.note_time(view);
         Some(Next::Flush)

@@ -88,11 +88,10 @@ impl Exchange {
         conn.reply(view, reply)
     }
 
-    /// True if a request with these outcomes may have taken a right from a user, or may repeat
-    /// a request that has.
+    /// True if a request with these outcomes may have taken a right from a user.
     fn may_have_revoked(&self, outcomes: &[Outcome]) -> bool {
         outcomes.iter().any(|outcome| match self {
-            Exchange::ChangeUsers => matches!(outcome, Outcome::Names(_) | Outcome::Integer(_)),
+            Exchange::ChangeUsers => matches!(outcome, Outcome::Names(_) | Outcome::Integer(1..)),
             Exchange::LoadUsers => *outcome == Outcome::Done,
             _ => false,
         })
