@@ -10,6 +10,8 @@ pub const USAGE: u8 = 2;
 pub const INCONCLUSIVE: u8 = 3;
 /// The machine has failed: a file, a socket or a process.
 pub const IO: u8 = 74;
+/// The code of a node, not of a tool: its cluster has removed it.
+pub const REMOVED: u8 = 77;
 /// SIGINT has ended the tool.
 pub const INTERRUPTED: u8 = 130;
 

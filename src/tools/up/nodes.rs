@@ -15,15 +15,12 @@ use rustix::process::{Pid, Signal, kill_process};
 
 use super::output::Output;
 use super::{POLL, UpArgs};
-use crate::tools::exit::VIOLATION;
+use crate::tools::exit::{REMOVED, VIOLATION};
 use crate::tools::running_nodes::nodes_in;
 
 /// Settings of the nodes, unless the environment has them: `nodesync cluster cut` may part these
 /// nodes, and `CHANGES` works.
 const SETTINGS: [(&str, &str); 2] = [("NODESYNC_LAB", "yes"), ("NODESYNC_FEED_MEMORY", "16mb")];
-
-/// The exit code of a node that its cluster has removed.
-const REMOVED: i32 = 77;
 
 /// Longest time for the stop of a node that was started by hand.
 const STOP_MAX: Duration = Duration::from_secs(15);
@@ -101,7 +98,7 @@ impl<'a> Nodes<'a> {
     pub fn removed(&mut self) -> Vec<u16> {
         let codes = self.started.iter_mut().map(|node| node.child.try_wait().ok()??.code());
         let ends = self.args.ports().zip(codes);
-        ends.filter(|(_, code)| *code == Some(REMOVED)).map(|(port, _)| port).collect()
+        ends.filter(|(_, code)| *code == Some(REMOVED.into())).map(|(port, _)| port).collect()
     }
 
     /// Gives the directory up unless a node was started in it by hand. Returns true if it has.

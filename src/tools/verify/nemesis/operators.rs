@@ -13,12 +13,11 @@ use nodesync_store::slot::SLOTS;
 
 use super::{EndCause, FaultKind, Nemesis};
 use crate::tools::Port;
+use crate::tools::exit::REMOVED;
 use crate::tools::process::{self, NodeProcess};
 use crate::tools::verify::cluster::run_tool;
 use crate::tools::verify::groups;
 
-/// The exit code of a node that was removed.
-const REMOVED: i32 = 77;
 /// Longest time for an orderly stop of a restored cluster.
 const STOP_LIMIT: Duration = Duration::from_secs(30);
 
@@ -72,7 +71,7 @@ impl Nemesis<'_> {
         let ended = self.until("a removed node ends", |nemesis| {
             let node = &mut nemesis.cluster.nodes[victim];
             match node.take_exit_status().map_err(|error| error.to_string())? {
-                Some(status) if status.code() == Some(REMOVED) => Ok(Ok(())),
+                Some(status) if status.code() == Some(REMOVED.into()) => Ok(Ok(())),
                 Some(status) => Ok(Err(format!("node {id} ended with {status}, not {REMOVED}"))),
                 None => Err("it runs".into()),
             }
