@@ -194,7 +194,14 @@ impl DataDir {
 
     /// True if the log, the snapshots or the directory itself use this name for a file.
     pub fn uses_name(name: &str) -> bool {
-        is_ours(name)
+        [IDENTITY, LOCK, STARTING, super::snapshots::PROMISE_FILE].contains(&name)
+            || super::snapshots::snapshot_of(name).is_some()
+            || super::snapshots::is_data_file(name)
+            || name.starts_with(super::snapshots::FLUSH_FILE)
+            || is_temporary(name)
+            || super::segment_range::SegmentRange::parse(name).is_some()
+            || super::snapshots::index_file_id(name).is_some()
+            || FileKind::of(name) != FileKind::Other
     }
 
     /// The members that the cluster was founded with, ascending.
@@ -335,25 +342,13 @@ fn close_to_others(dir: &Path) -> io::Result<()> {
     let mut has_others = false;
     for item in fs::read_dir(dir)? {
         let item = item?;
-        if item.file_type()?.is_file() && is_ours(&item.file_name().to_string_lossy()) {
+        if item.file_type()?.is_file() && DataDir::uses_name(&item.file_name().to_string_lossy()) {
             close(&item.path(), FILE_MODE)?;
         } else {
             has_others = true;
         }
     }
     if has_others { Ok(()) } else { close(dir, DIR_MODE) }
-}
-
-/// True if a node makes files with this name.
-fn is_ours(name: &str) -> bool {
-    [IDENTITY, LOCK, STARTING, super::snapshots::PROMISE_FILE].contains(&name)
-        || super::snapshots::snapshot_of(name).is_some()
-        || super::snapshots::is_data_file(name)
-        || name.starts_with(super::snapshots::FLUSH_FILE)
-        || is_temporary(name)
-        || super::segment_range::SegmentRange::parse(name).is_some()
-        || super::snapshots::index_file_id(name).is_some()
-        || FileKind::of(name) != FileKind::Other
 }
 
 /// The identity in `dir` if there is one; an error if the directory is not `wanted`'s to use.
