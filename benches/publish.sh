@@ -15,7 +15,7 @@
 # target/publish. NODESYNC, RIVALS_BENCH and FRONTS_BENCH name programs that are built already (benches/programs.sh).
 # FRONTS_BENCH contains a node, so it must be built from the same source and with the same profile as NODESYNC.
 #
-# Needs the BullMQ and the Valkey of `.ci/install --libraries`, Redis, etcd, openssl and python3:
+# Needs the BullMQ, the redis-py and the Valkey of `.ci/install --libraries`, Redis, etcd, openssl and python3:
 # apt-get install redis-server redis-tools etcd-server openssl python3. RIVAL_SERVERS: see benches/rivals.sh.
 # JSON_SERVER is a program that starts a Redis with the JSON module, such as a script around redis-server --loadmodule.
 # SERIES_SERVER does so for time series. SEARCH_SERVER and PYTHON: see benches/search.sh. The tables amplification and
@@ -26,7 +26,7 @@ root=$(cd "$(dirname "${BASH_SOURCE[0]}")/.." && pwd)
 cd "$root"
 # shellcheck source=benches/programs.sh
 source benches/programs.sh
-python=${PYTHON:-python3}
+python=${PYTHON:-$(command -v target/python/bin/python || echo python3)}
 out=$root/target/publish
 quick='' write='' resume='' some=''
 tables=(rivals fronts zones applications transactions modes failures data tiering)
