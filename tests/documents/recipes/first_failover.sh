@@ -11,8 +11,11 @@ cargo() { nodesync "${@:4}"; }
 
 # nc -w SECONDS HOST PORT: sends a line and prints the reply. Unlike netcat, it waits long enough for a busy machine.
 nc() (
+    read -r line
+    # If only node 5000 had the write at the kill, it leads until node 5001 has caught up. A reader types more slowly.
+    if [[ $line == LEADER ]]; then eventually prints 5001 nodesync cli LEADER; fi
     exec 3<>"/dev/tcp/$3/$4"
-    cat >&3
+    echo "$line" >&3
     head -n 1 <&3
 )
 
