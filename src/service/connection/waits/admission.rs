@@ -66,9 +66,28 @@ impl Hold {
                 (until, (view.now() >= until).then_some(Rejected::Loading))
             }
             None if matches!(conn.users_check, UsersCheck::Passed) => return None,
-            None => return conn.users_check.hold(view, majority()),
+            None => return Hold::of_users(conn.users_check, view, majority()),
         };
         Some(refusal.map_or(Hold::Until(until), |rejected| Hold::Refused(rejected.into())))
+    }
+
+    /// `None` if commands that need this majority may begin.
+    #[cold]
+    fn of_users(check: UsersCheck, view: &impl NodeView, majority: NeededMajority) -> Option<Hold> {
+        match (check, majority) {
+            (UsersCheck::Revoked, _) => Some(Hold::Revoked),
+            (UsersCheck::Passed, _) | (_, NeededMajority::None) => None,
+            (UsersCheck::Due, NeededMajority::Own) => Some(Hold::ReadIndex),
+            (UsersCheck::Failed(why), NeededMajority::Own) => Some(Hold::Refused(why)),
+            // An outage of this group must not hold up the keys of the others. A time-out, though,
+            // also ends the ReadIndex of a node that only lags.
+            (UsersCheck::Due, NeededMajority::Other) => {
+                view.status().quorum.then_some(Hold::ReadIndex)
+            }
+            (UsersCheck::Failed(why), NeededMajority::Other) => {
+                (why == Rejected::NoLeader.into()).then_some(Hold::Refused(why))
+            }
+        }
     }
 
     #[cold]

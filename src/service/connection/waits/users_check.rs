@@ -2,11 +2,10 @@
 //! a command that needs a majority begins, the connection gets a ReadIndex. It then compares the
 //! user's latest rights with those that have admitted the command.
 
-use nodesync_base::types::{MemberChange, Rejected, Unserved};
+use nodesync_base::types::{MemberChange, Unserved};
 use nodesync_protocol::{NodeRequest, ReadConsistency};
 use nodesync_store::Store;
 
-use super::admission::Hold;
 use crate::completion::ClientAnswer;
 use crate::connection::Connection;
 use crate::connection::runs::run::Run;
@@ -78,27 +77,6 @@ impl NeededMajority {
     }
 }
 
-impl UsersCheck {
-    /// `None` if commands that need this majority may begin.
-    #[cold]
-    pub(super) fn hold(self, view: &impl NodeView, majority: NeededMajority) -> Option<Hold> {
-        match (self, majority) {
-            (UsersCheck::Revoked, _) => Some(Hold::Revoked),
-            (UsersCheck::Passed, _) | (_, NeededMajority::None) => None,
-            (UsersCheck::Due, NeededMajority::Own) => Some(Hold::ReadIndex),
-            (UsersCheck::Failed(why), NeededMajority::Own) => Some(Hold::Refused(why)),
-            // An outage of this group must not hold up the keys of the others. A time-out, though,
-            // also ends the ReadIndex of a node that only lags.
-            (UsersCheck::Due, NeededMajority::Other) => {
-                view.status().quorum.then_some(Hold::ReadIndex)
-            }
-            (UsersCheck::Failed(why), NeededMajority::Other) => {
-                (why == Rejected::NoLeader.into()).then_some(Hold::Refused(why))
-            }
-        }
-    }
-}
-
 impl Connection {
     /// Applies any changes of the users before requests are admitted, and notes whether those
     /// requests will need a check.
@@ -132,7 +110,7 @@ impl Connection {
         };
     }
 
-    /// Takes the answer to the ReadIndex of [`Hold::ReadIndex`].
+    /// Takes the answer to the ReadIndex that a due check has asked for.
     #[cold]
     pub(super) fn finish_users_check(&mut self, view: &impl NodeView, answer: &ClientAnswer<'_>) {
         let has_read_index = matches!(answer, ClientAnswer::MayRead);
