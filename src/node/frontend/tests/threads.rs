@@ -8,6 +8,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use crossbeam_channel::{Receiver, bounded};
+use nodesync_base::clock::Now;
 use nodesync_service::LoopClient;
 
 use super::{
@@ -31,6 +32,8 @@ fn start_threads(dir: &Path, request_timeout: Duration) -> Node {
 
 /// Keeps the node from applying entries, and so from answering writes, until the result is dropped.
 fn stall_writes(shared: &Shared) -> Receiver<()> {
+    // A node that lags loses its lease, and would then submit no write before it has caught up.
+    shared.store.users().extend_lease(Now(u64::MAX));
     let (sender, receiver) = bounded(0);
     shared.core.send_to_apply(ApplyJob::Barrier(sender));
     receiver
