@@ -159,9 +159,12 @@ fn await_revocation(
     // This node does not learn what the members of other groups have applied.
     let knows_all = !view.store().has_groups();
     let is_applied = knows_all && status.peers.iter().all(|it| it.reported_applied >= wait.index);
-    if is_applied || view.now() >= wait.deadline || view.is_stopping() {
+    let is_in_force = is_applied || view.now() >= wait.deadline;
+    if is_in_force || view.is_stopping() {
         view.end_wait();
-        return conn.reply(view, reply.clone());
+        // A lagging member may still hold its lease, so a node that stops must not report success.
+        let stopped = Reply::Unserved(Unknown::Stopped.into());
+        return conn.reply(view, if is_in_force { reply.clone() } else { stopped });
     }
     // A leader asks its followers, and so need not wait for their heartbeats.
     if knows_all && status.role == RoleName::Leader && view.level().rules().reports_applied {
