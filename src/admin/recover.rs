@@ -123,9 +123,13 @@ fn read(config: &Config, drops_damaged: bool) -> Result<Option<(Survivor, Salvag
 
 /// The new name of the old directory.
 fn aside(config: &Config) -> PathBuf {
-    let mut name = config.dir.as_os_str().to_owned();
-    name.push(format!(".before-recovery-{}", wall_micros() / 1_000_000));
-    name.into()
+    let mut names = (wall_micros() / 1_000_000..).map(|seconds| {
+        let mut name = config.dir.as_os_str().to_owned();
+        name.push(format!(".before-recovery-{seconds}"));
+        PathBuf::from(name)
+    });
+    // An earlier recovery may have taken the name of this second.
+    names.find(|name| !name.exists()).expect("the seconds do not end")
 }
 
 /// The risks that the operator should know first.

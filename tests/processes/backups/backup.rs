@@ -5,6 +5,7 @@ use std::fs;
 use std::process::{Command, Output, Stdio};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::time::UNIX_EPOCH;
 
 use nodesync::store::Snapshot;
 use nodesync::types::Level;
@@ -168,6 +169,26 @@ fn one_directory_of_three_is_enough_to_go_on() {
     fs::rename(lost.dir.with_extension("old"), &lost.dir).unwrap();
     lost.start();
     assert_eq!(lost.wait(SOON).code(), Some(65), "{}", lost.log());
+}
+
+#[test]
+fn a_recovery_keeps_the_directory_of_an_earlier_one_in_the_same_second() {
+    let _shared = shared();
+    let mut cluster = Cluster::start(1, &[]);
+    let node = &mut cluster.nodes[0];
+    node.resp().set("key", "value");
+    node.stop();
+    let now = UNIX_EPOCH.elapsed().unwrap().as_secs();
+    let earlier = (now..now + 100)
+        .map(|second| format!("{}.before-recovery-{second}/log", node.dir.display()));
+    earlier.clone().for_each(|path| fs::create_dir_all(path).unwrap());
+
+    let (code, _, lines) = for_node(&["recover", "--yes"], node);
+    assert_eq!(code, Some(0), "{lines}");
+    assert!(earlier.clone().all(|path| fs::exists(path).unwrap()));
+    cluster.start_all();
+    cluster.wait_until_ready();
+    assert_eq!(cluster.nodes[0].resp().get("key").as_deref(), Some("value"));
 }
 
 #[test]
