@@ -9,7 +9,7 @@
 
 use std::sync::Arc;
 
-use nodesync_base::types::{Database, Grants, User, Users};
+use nodesync_base::types::{Grants, KeyAccess, User, Users};
 
 use crate::command::{self, CommandSpec, allows_command};
 use crate::connection::state::{AclUser, ConnState, Profile};
@@ -103,9 +103,7 @@ fn command_spec(name: &str) -> &'static CommandSpec {
 fn keeps_channels(user: &User, former: &User, spec: &CommandSpec) -> bool {
     let subscribes = |grants: &&Grants| allows_command(grants, spec, None);
     let is_kept = |channel: &[u8]| {
-        let mut selectors = user.grants.iter().filter(subscribes);
-        selectors
-            .any(|grants| grants.allow_all_channels() || grants.channels.get(channel).is_some())
+        user.grants.iter().filter(subscribes).any(|grants| grants.include_channels(channel))
     };
     let mut selectors = former.grants.iter().filter(subscribes);
     selectors.all(|grants| grants.channels.iter().all(|(channel, ())| is_kept(channel)))
@@ -117,12 +115,9 @@ fn keeps_channels(user: &User, former: &User, spec: &CommandSpec) -> bool {
 fn keeps_tracking(user: &User, former: &User) -> bool {
     let spec = command_spec("client").subcommand(b"tracking").expect("the table has this command");
     let is_kept = |old: &Grants, pattern: &[u8]| {
-        user.grants.iter().any(|new| {
-            let rights = [new.keys.of_all_names(), new.keys.get(pattern)];
-            rights.into_iter().flatten().any(|access| access.reads)
-                && (new.databases == old.databases
-                    || Database::all().all(|db| new.allow_database(db) || !old.allow_database(db)))
-        })
+        let mut selectors = user.grants.iter();
+        selectors
+            .any(|new| new.include_keys(pattern, KeyAccess::READ) && new.include_databases(old))
     };
     user.grants.iter().any(|grants| allows_command(grants, spec, None))
         && former.grants.iter().all(|old| {

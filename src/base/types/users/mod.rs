@@ -108,22 +108,27 @@ impl Grants {
     /// True if these allow all that `former` does. It compares the rules, so it may miss that a new
     /// pattern or category includes a former one.
     fn include(&self, former: &Grants) -> bool {
-        let has_key = |(pattern, wanted): (&[u8], &KeyAccess)| {
-            let rights = [self.keys.of_all_names(), self.keys.get(pattern)];
-            rights.into_iter().flatten().any(|access| access.covers(*wanted))
-        };
-        let has_channel = |(pattern, ()): (&[u8], &())| {
-            self.allow_all_channels() || self.channels.get(pattern).is_some()
-        };
-        let has_databases = match (&self.databases, &former.databases) {
-            (None, _) => true,
-            (Some(_), None) => false,
-            (Some(own), Some(former)) => former.iter().all(|it| own.binary_search(it).is_ok()),
-        };
         self.include_commands(former)
-            && has_databases
-            && former.keys.iter().all(has_key)
-            && former.channels.iter().all(has_channel)
+            && self.include_databases(former)
+            && former.keys.iter().all(|(pattern, wanted)| self.include_keys(pattern, *wanted))
+            && former.channels.iter().all(|(pattern, ())| self.include_channels(pattern))
+    }
+
+    /// True if these allow `wanted` for this very pattern, or for all keys.
+    pub fn include_keys(&self, pattern: &[u8], wanted: KeyAccess) -> bool {
+        let rights = [self.keys.of_all_names(), self.keys.get(pattern)];
+        rights.into_iter().flatten().any(|access| access.covers(wanted))
+    }
+
+    /// True if these allow this very pattern, or all channels.
+    pub fn include_channels(&self, pattern: &[u8]) -> bool {
+        self.allow_all_channels() || self.channels.get(pattern).is_some()
+    }
+
+    /// True if these allow all databases that `former` does.
+    pub fn include_databases(&self, former: &Grants) -> bool {
+        self.databases == former.databases
+            || Database::all().all(|it| self.allow_database(it) || !former.allow_database(it))
     }
 
     /// True if these allow all commands, or differ from `former` only by final rules that allow.
