@@ -38,8 +38,8 @@ pub(crate) enum AwaitedEvent {
     /// WAIT and WAITAOF: enough nodes hold the writes.
     Replicas(Box<SyncWait>),
     /// A change of users has taken rights away, and no member admits a strong command by them any
-    /// more. The reply is that of the change.
-    Revocation(Box<(ReplicaWait, Reply)>),
+    /// more.
+    Revocation(Box<RevocationWait>),
     /// INFO: a reader thread has visited all keys.
     KeySizes(Pending<Reply>),
     /// CHANGES: a key has changed.
@@ -84,17 +84,14 @@ impl AwaitedEvent {
     pub fn revocation(view: &impl NodeView, index: Index, reply: Reply) -> Self {
         let (replicas, deadline) = (view.status().peers.len(), view.now() + REVOCATION_WAIT_MAX);
         let wait = ReplicaWait { replicas, holding: Holding::Applied, index, deadline };
-        Self::Revocation(Box::new((wait, reply)))
+        Self::Revocation(Box::new(RevocationWait { wait, reply }))
     }
 
     /// Ends the command if the event has come.
     pub fn poll(&mut self, conn: &mut Connection, view: &impl NodeView) -> Option<Next> {
         match self {
             AwaitedEvent::Replicas(sync) => await_replicas(conn, view, sync),
-            AwaitedEvent::Revocation(revocation) => {
-                let (wait, reply) = &**revocation;
-                await_revocation(conn, view, wait, reply)
-            }
+            AwaitedEvent::Revocation(revocation) => await_revocation(conn, view, revocation),
             AwaitedEvent::KeySizes(info) => match info.take() {
                 Some(reply) => conn.reply(view, reply),
                 None => conn.sleep_until_woken(view),
@@ -148,13 +145,20 @@ fn await_replicas(
     conn.sleep_until(sync.wait.deadline)
 }
 
+/// A revocation that the log has committed, and that lagging members may still ignore.
+pub(crate) struct RevocationWait {
+    wait: ReplicaWait,
+    /// The reply of the command that has changed the users.
+    reply: Reply,
+}
+
 /// Replies once all members have applied a revocation, or their [leases](crate::lease) have ended.
 fn await_revocation(
     conn: &mut Connection,
     view: &impl NodeView,
-    wait: &ReplicaWait,
-    reply: &Reply,
+    revocation: &RevocationWait,
 ) -> Option<Next> {
+    let RevocationWait { wait, reply } = revocation;
     let status = view.status();
     // This node does not learn what the members of other groups have applied.
     let knows_all = !view.store().has_groups();

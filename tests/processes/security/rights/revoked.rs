@@ -1,5 +1,7 @@
 //! Everything that stays open obeys revoked rights.
 
+use std::time::{Duration, Instant};
+
 use rustix::process::Signal;
 
 use super::{allowed, tenant};
@@ -130,5 +132,27 @@ fn a_frozen_node_of_another_group_admits_no_command_by_revoked_rights() {
     for slots in [LOWER, UPPER] {
         let (frozen, leader) = (&groups.second.nodes[0], &groups.second.nodes[2]);
         revoke_beside(groups.node(1), frozen, leader, &key_in(slots, "key"));
+    }
+}
+
+#[test]
+fn a_node_that_stops_does_not_confirm_a_revocation_within_the_lease_of_a_frozen_one() {
+    let _shared = shared();
+    let cluster = Cluster::start(3, &[]);
+    let [frozen, _, leader] = &cluster.nodes[..] else { unreachable!() };
+    let (admin, observer) = (&mut leader.resp(), &mut leader.resp());
+    allowed(admin, "ACL SETUSER app on nopass allkeys +@all");
+
+    frozen.signal(Signal::STOP);
+    let sent_at = Instant::now();
+    admin.send(&["ACL", "SETUSER", "app", "resetkeys"]).unwrap();
+    eventually("the revocation is committed", SOON, || {
+        (!ask(observer, "ACL DRYRUN app GET key").is_ok()).then_some(())
+    });
+    leader.signal(Signal::TERM);
+    let reply = admin.receive().unwrap();
+    // On a busy machine, the lease may end before the signal arrives.
+    if sent_at.elapsed() < Duration::from_secs(1) {
+        assert_error(&reply, &["UNKNOWN"]);
     }
 }
