@@ -2,6 +2,7 @@
 //! files. All replicas must compute the same bits, whatever their processor and their C library.
 //!
 //! ```sh
+//! rustup target add aarch64-unknown-linux-gnu
 //! .ci/install-arm64
 //! .ci/release arm64
 //! ```
