@@ -4,6 +4,10 @@
 //! The manuals come from the history of this repository. Since 57783fee a release brings its own
 //! scenarios. For the pages on operating in earlier ones, they are in `released_recipes/COMMIT`.
 
+use std::fs;
+use std::panic::catch_unwind;
+
+use crate::assert_none;
 use crate::page::root;
 use crate::recipes::{Manual, SCENARIOS, scripts_in};
 use crate::released_program::history;
@@ -14,6 +18,13 @@ const INCLUDED: [&str; 4] = ["common.sh", "early.sh", "machines.sh", "namespaces
 /// The blocks of the early manuals that no scenario runs: page, first words and reason.
 const NOT_RUN: &[(&str, &str, &str)] =
     &[("security", "nodesync 5000 10", "its peers have one id, which these releases refuse too")];
+
+/// Words that the releases' scenarios expect to be refused, and that a node now accepts. Beside each
+/// are words that it still refuses with that error.
+const ACCEPTED: [(&str, &str); 2] = [
+    ("slowlog-max-len 8 appendonly no", "slowlog-max-len 8 databases 2"),
+    ("slowlog-max-len 8 repl-timeout 60", "slowlog-max-len 8 nosuch 60"),
+];
 
 /// Calls `test` with the manual of a release, unless this clone lacks it.
 fn with_manual(commit: &str, test: impl FnOnce(&Manual)) {
@@ -27,13 +38,22 @@ fn with_manual(commit: &str, test: impl FnOnce(&Manual)) {
         }
     } else if history::unpack(commit, &["README.md", "docs", "packaging", SCENARIOS], source.path())
     {
-        test(&Manual::at(source.path()));
+        let manual = Manual::at(source.path());
+        for path in &manual.scripts {
+            let text = fs::read_to_string(path).unwrap();
+            let text = ACCEPTED.iter().fold(text, |text, (from, to)| text.replace(from, to));
+            fs::write(path, text).unwrap();
+        }
+        test(&manual);
     }
 }
 
 fn run_all_scenarios(manual: &Manual) {
     let names = manual.scripts.iter().map(|path| path.file_name().unwrap().to_str().unwrap());
-    names.filter(|name| !INCLUDED.contains(name)).for_each(|name| manual.run_on_loopback(name));
+    // One run takes minutes, so it goes on after a failure.
+    let fails = |name: &&str| catch_unwind(|| manual.run_on_loopback(name)).is_err();
+    let failed = names.filter(|name| !INCLUDED.contains(name)).filter(fails);
+    assert_none("a scenario has failed", &Vec::from_iter(failed.map(String::from)));
 }
 
 #[test]
