@@ -7,7 +7,7 @@ use crate::common::client::{Reply, Resp, ask};
 use crate::common::cluster::{Cluster, Node, patient_client};
 use crate::common::groups::{Groups, UPPER};
 use crate::common::tool::{limited, run};
-use crate::common::{SOON, eventually, shared};
+use crate::common::{SOON, busy, eventually, shared};
 use crate::groups::{assert_error, expect};
 use crate::indexes::search::{CREATE, found};
 use crate::monitoring::health::condition;
@@ -415,7 +415,7 @@ fn queries_for_large_documents_are_refused() {
 /// Fills three quarters of a node's `maxmemory`, and adds a document with this `value` in its field
 /// `t` of this `kind`. Then 32 clients send each query at once, and `check` sees their replies.
 fn query_full_node(kind: &str, value: &str, queries: &[&str], check: &(dyn Fn(&Reply) + Sync)) {
-    let _shared = shared();
+    let _busy = busy();
     let mut cluster = Cluster::new(1, &[]);
     let command = limited(&cluster.nodes[0].command(), "-d", 2 * MEGABYTES);
     cluster.nodes[0].start_by(command);
@@ -436,7 +436,7 @@ fn query_full_node(kind: &str, value: &str, queries: &[&str], check: &(dyn Fn(&R
             }));
         };
         std::thread::scope(|scope| {
-            for client in (0..32).map(|_| node.resp()) {
+            for client in (0..32).map(|_| patient_client(node)) {
                 scope.spawn(move || run(client));
             }
         });

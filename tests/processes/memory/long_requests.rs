@@ -6,7 +6,7 @@ use std::thread;
 use rustix::process::Signal;
 
 use crate::common::client::{Resp, ask, request};
-use crate::common::cluster::{Cluster, Node};
+use crate::common::cluster::{Cluster, Node, patient_client};
 use crate::common::tool::limited;
 use crate::common::{SOON, eventually, shared};
 
@@ -131,7 +131,7 @@ fn the_longest_value_that_a_group_accepts_can_be_changed_at_once() {
     for (mode, write) in [("strong", "XADD key * f"), ("eventual", "SET key")] {
         let cluster =
             cluster_with(3, 0, &["--max-value-size", "512mb", "--max-client-memory", "0"]);
-        let client = &mut cluster.nodes[0].resp();
+        let client = &mut patient_client(&cluster.nodes[0]);
         assert!(ask(client, &format!("CONSISTENCY {mode}")).is_ok());
         let is_accepted = |megabytes: usize| {
             let reply = ask(client, &format!("{write} {}", "v".repeat(megabytes * MB)));
