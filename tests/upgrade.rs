@@ -21,7 +21,7 @@ use common::client::{Reply, Resp, ask};
 use common::cluster::{Cluster, Node, run_to_end};
 use common::counting::{Counter, Counting};
 use common::groups::{Groups, LOWER, UPPER, key_in};
-use common::{SOON, binary, eventually, pipelines, shared};
+use common::{SOON, binary, busy, eventually, pipelines, shared};
 use nodesync::types::Level;
 
 /// A released program.
@@ -412,7 +412,7 @@ fn the_last_release_and_this_program_share_value_files_and_an_archive() {
 
 fn share_value_files_and_an_archive(release: &Release) {
     let Some(old) = release.program() else { return };
-    let (_shared, archive) = (shared(), tempfile::tempdir().unwrap());
+    let (_busy, archive) = (busy(), tempfile::tempdir().unwrap());
     let archive_flag = format!("--archive={}", archive.path().display());
     let mut cluster = Cluster::new(3, &["--maxmemory=64mb", "--maxdisk=1gb", &archive_flag]);
     let hold = release.hold();
@@ -533,7 +533,7 @@ fn check_backups(groups: &Groups, program: &Path) {
 /// Upgrades the second group, then the first one with a way back and for good.
 fn upgrade_two_groups(release: &Release) {
     let Some(old) = release.program() else { return };
-    let _shared = shared();
+    let _busy = busy();
     let mut groups = Groups::new([3, 3], &[]);
     let nodes = groups.first.nodes.iter_mut().chain(&mut groups.second.nodes);
     nodes.for_each(|node| start(node, &old, &[]));
