@@ -4,7 +4,7 @@
 use std::hint::black_box;
 
 use super::pages::Pages;
-use super::tree::{Descent, Goal};
+use super::tree::{Descent, Goal, Tree};
 use super::{CollectionRef, Kind, Score, hash};
 
 /// The entries that a command is about to touch.
@@ -27,7 +27,13 @@ pub enum PrefetchHint<'a> {
 
 /// Reads the ways to the pages that commands will need in large collections.
 pub fn prefetch<'a>(hints: impl Iterator<Item = (CollectionRef<'a>, PrefetchHint<'a>)>) {
-    let mut ways: Vec<Descent<'_>> = hints.flat_map(ways).flatten().collect();
+    let mut ways = Vec::new();
+    for (collection, hint) in hints {
+        // Most collections have only one page, and so no way to it.
+        if let Pages::Tree(entries) = collection.entries {
+            ways.extend(ways_in(entries, collection, hint).into_iter().flatten());
+        }
+    }
     let mut sum = 0;
     while !ways.is_empty() {
         ways.retain_mut(|way| way.step(&mut sum));
@@ -35,8 +41,11 @@ pub fn prefetch<'a>(hints: impl Iterator<Item = (CollectionRef<'a>, PrefetchHint
     black_box(sum);
 }
 
-fn ways<'a>((collection, hint): (CollectionRef<'a>, PrefetchHint<'_>)) -> [Option<Descent<'a>>; 2] {
-    let Pages::Tree(entries) = collection.entries else { return [None, None] };
+fn ways_in<'a>(
+    entries: &'a Tree,
+    collection: CollectionRef<'a>,
+    hint: PrefetchHint<'_>,
+) -> [Option<Descent<'a>>; 2] {
     let to_name = |name| {
         let names = collection.members.unwrap_or(entries);
         (collection.kind != Kind::List).then(|| names.descent(Goal::Mark(hash(name))))

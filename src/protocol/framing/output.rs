@@ -84,8 +84,9 @@ impl Output {
     }
 
     /// Shrinks the buffers of an empty output to about `bytes` each.
+    #[inline]
     pub fn shrink_to(&mut self, bytes: usize) {
-        if self.is_empty() {
+        if self.own_bytes() > bytes && self.is_empty() {
             self.own.shrink_to(bytes);
             self.shares.shrink_to(bytes / size_of::<(usize, Value)>());
         }

@@ -23,6 +23,21 @@ impl Connection {
         if view.pushed_bytes() > 0 && self.is_before_requests() {
             self.take_pushes(view, Index::MAX);
         }
+        // Without pipelines, every other call has no request to admit or to launch.
+        if !self.reader.is_empty() || !self.run().is_empty() || self.runs.has_others() {
+            self.copy_node_state(view);
+        }
+        let before = self.state.refused_for_memory();
+        let taken = take_requests(self);
+        let refused = self.state.refused_for_memory() - before;
+        if refused > 0 {
+            view.count_refused_for_memory(refused);
+        }
+        taken
+    }
+
+    #[inline]
+    fn copy_node_state(&mut self, view: &impl NodeView) {
         let node = &mut self.state.node;
         node.growth_refusal = view.growth_refusal();
         // Read the flag before the level. Otherwise a wait that has just ended could be paired with
@@ -49,13 +64,6 @@ impl Connection {
         {
             self.note_foreign_slots(view);
         }
-        let before = self.state.refused_for_memory();
-        let taken = take_requests(self);
-        let refused = self.state.refused_for_memory() - before;
-        if refused > 0 {
-            view.count_refused_for_memory(refused);
-        }
-        taken
     }
 
     /// Notes which slots other groups own.
