@@ -259,7 +259,7 @@ pub trait GroupNode {
 
     /// Hands a job (a connection's script commands) to the node's script runner. Its end comes as
     /// an input.
-    fn submit(&mut self, ticket: Ticket, job: Job);
+    fn submit(&mut self, ticket: Ticket, job: Box<Job>);
 
     /// Hands a transaction to the node's script runner, which runs its scripts once without
     /// applying their writes. It comes back as an input.

@@ -53,7 +53,7 @@ pub(super) type LaneId = usize;
 /// A job that has not ended.
 struct PendingJob<L> {
     reply_to: L,
-    job: Job,
+    job: Box<Job>,
     /// The number of steps that the job arrived with.
     steps: usize,
     /// The ticket of the first request that was made after the job arrived.
@@ -190,7 +190,7 @@ impl<L> Lane<L> {
 
     /// Takes back the job of [`Lane::lend_next`].
     pub fn return_next(&mut self, job: Job) {
-        self.jobs[self.cursor.job].job = job;
+        *self.jobs[self.cursor.job].job = job;
     }
 
     /// Returns a reader job that loads the cold values of the next job's declared keys. `None` if
@@ -390,7 +390,7 @@ impl<L> PendingJob<L> {
         open.remove(self.steps);
         let PendingJob { reply_to, mut job, settled, end, .. } = self;
         job.handle.end(has_completed);
-        let Some(mut end) = end else { return (reply_to, JobEnd::Returned(Box::new(job))) };
+        let Some(mut end) = end else { return (reply_to, JobEnd::Returned(job)) };
         if let JobEnd::Done { rest, .. } = &mut end {
             *rest = job.steps.split_off(settled);
         }
@@ -428,7 +428,14 @@ impl<L> Lanes<L> {
     }
 
     /// Appends a job to its client's lane. `arrival` is the ticket of the next request.
-    pub fn submit(&mut self, reply_to: L, job: Job, user: UserId, arrival: Ticket, deadline: Now) {
+    pub fn submit(
+        &mut self,
+        reply_to: L,
+        job: Box<Job>,
+        user: UserId,
+        arrival: Ticket,
+        deadline: Now,
+    ) {
         let id = match &job.after {
             Some(JobPredecessor::Job(before)) if before.has_completed() != Some(true) => {
                 before.lane()
@@ -575,7 +582,7 @@ impl<L> Lanes<L> {
 
     /// Stops an idle lane. If its next job has not begun, and starts with a step that needs the
     /// interpreter, `end` makes the result of that job.
-    pub fn stop_with(&mut self, id: LaneId, end: impl FnOnce(Job) -> JobEnd) {
+    pub fn stop_with(&mut self, id: LaneId, end: impl FnOnce(Box<Job>) -> JobEnd) {
         let is_concerned = |pending: &mut PendingJob<L>| {
             pending.settled == 0 && !matches!(pending.job.steps.first(), Some(JobStep::Logged(_)))
         };

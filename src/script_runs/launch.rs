@@ -516,7 +516,7 @@ impl<L> Scripts<L> {
             }
             // The job has a client of this node, and goes on to the other group.
             Interrupted::Elsewhere(_) if is_idle => {
-                self.lanes.stop_with(id, |job| JobEnd::Elsewhere(Box::new(job)));
+                self.lanes.stop_with(id, JobEnd::Elsewhere);
             }
             Interrupted::Elsewhere(_) | Interrupted::Returned => self.lanes.stop(id),
             // The lane's own rounds may be the cause, and their answers may rewind the lane.

@@ -228,13 +228,13 @@ impl<L> Scripts<L> {
     }
 
     /// Queues a job that a client has made at `now`. Its result will come with `reply_to`.
-    pub fn submit(&mut self, now: Now, reply_to: L, job: Job) {
+    pub fn submit(&mut self, now: Now, reply_to: L, job: Box<Job>) {
         self.submit_as(now, UserId::of(job.caller.user_name()), reply_to, job);
     }
 
     /// Queues a job as [`Scripts::submit`] does, and lets it take turns as a job of `user`.
     #[inline]
-    pub fn submit_as(&mut self, now: Now, user: UserId, reply_to: L, job: Job) {
+    pub fn submit_as(&mut self, now: Now, user: UserId, reply_to: L, job: Box<Job>) {
         self.long_runs.note_user(now, user);
         self.lanes.submit(reply_to, job, user, self.requests.next_ticket, now + self.timeout);
     }

@@ -198,7 +198,7 @@ pub trait NodeCommands {
 
     /// Hands the client's job to the node's thread for scripts. The node wakes the client once the
     /// job has ended.
-    fn submit(&self, job: Job);
+    fn submit(&self, job: Box<Job>);
 
     /// Takes the result of the client's oldest script job, if that job has ended.
     fn job_end(&self) -> Option<JobEnd>;

@@ -91,7 +91,7 @@ fn run_in(
     answer: &dyn Fn(Request) -> Answer,
 ) -> JobEnd {
     let node: Rc<dyn ScriptNode> = Rc::new(Node(Arc::clone(store)));
-    scripts.submit(Now(0), (), job);
+    scripts.submit(Now(0), (), Box::new(job));
     loop {
         let mut asked = Asked::default();
         scripts.work(&node, &mut asked);

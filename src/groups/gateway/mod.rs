@@ -594,7 +594,7 @@ impl Gateway {
         let ticket = self.next_ticket();
         self.jobs.insert(ticket, origin);
         self.library_repeats.begin(ticket, id, &job);
-        cx.node.submit(ticket, compounds::decline(job));
+        cx.node.submit(ticket, Box::new(compounds::decline(job)));
         None
     }
 

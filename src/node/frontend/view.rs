@@ -201,7 +201,7 @@ impl NodeCommands for ClientView<'_> {
         result
     }
 
-    fn submit(&self, job: Job) {
+    fn submit(&self, job: Box<Job>) {
         self.shared.scripts.submit(self.now(), JobOwner::Client(Arc::clone(self.client)), job);
     }
 

@@ -201,7 +201,7 @@ impl GroupNode for RealNode<'_> {
         self.shared.core.drain(freeze, slots)
     }
 
-    fn submit(&mut self, ticket: Ticket, job: Job) {
+    fn submit(&mut self, ticket: Ticket, job: Box<Job>) {
         let owner = JobOwner::Call(Arc::clone(&self.shared.groups), ticket);
         self.shared.scripts.submit(self.now(), owner, job);
     }

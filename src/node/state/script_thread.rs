@@ -106,7 +106,7 @@ pub struct SuspendedScripts {
 /// Jobs and answers on their way to the thread.
 #[derive(Default)]
 pub struct ScriptMail {
-    pub jobs: Vec<(Now, JobOwner, Job)>,
+    pub jobs: Vec<(Now, JobOwner, Box<Job>)>,
     /// The number of steps in `jobs`.
     pub steps: usize,
     pub answers: Vec<(Ticket, Answer)>,
@@ -153,7 +153,7 @@ impl Delegate for Mailbox<ScriptMail, Condvar> {
 
 impl ScriptThread {
     /// Queues a job. The thread may not see it before [`ScriptThread::call`].
-    pub fn submit(&self, now: Now, owner: JobOwner, job: Job) {
+    pub fn submit(&self, now: Now, owner: JobOwner, job: Box<Job>) {
         // Results must stay in order: the client would mistake an early refusal for the result of
         // its earlier job.
         let may_end_now = !matches!(job.after, Some(JobPredecessor::Job(_)));

@@ -21,7 +21,8 @@ use crate::connection::calls::MonitorLine;
 use crate::script_calls::caller::Caller;
 use crate::server::audit::AuditEvent;
 
-/// Steps of one client that take effect in order.
+/// Steps of one client that take effect in order. A job is large and passes through several queues,
+/// so it travels in a box.
 #[derive(Debug)]
 pub struct Job {
     /// A [`JobStep::Logged`] (a plain command of a pipeline) gets one outcome, and any other step

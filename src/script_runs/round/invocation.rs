@@ -5,6 +5,7 @@
 
 use nodesync_lua::{Call, Engine, Invocation, Resp};
 use nodesync_protocol::{Caller, Permits, Reply, ScriptCall};
+use smallvec::SmallVec;
 
 use super::Round;
 use crate::fair_queue::UserId;
@@ -49,7 +50,8 @@ impl Round {
         };
         let Callee { sha, text, function } = callee;
         let task = task_of(call, caller);
-        let (keys, args): (Vec<_>, Vec<_>) = (call.keys().collect(), call.args().collect());
+        let keys: SmallVec<_, 8> = call.keys().collect();
+        let args: SmallVec<_, 8> = call.args().collect();
         let memory_bytes_max = self.with(|it| it.memory_limit);
         let result = self.hosted(task, caller, call.database, permits, |seed, host| {
             let call = &Call { sha, text, keys: &keys, args: &args, seed };

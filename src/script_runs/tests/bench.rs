@@ -201,7 +201,7 @@ impl Bench {
             connection.job_without_node().unwrap_or_else(|| panic!("{requests}: {stop:?}"));
         change(&mut job);
         let handle = job.handle.clone();
-        self.scripts.submit_as(self.node.now(), UserId::of(self.user), connection, job);
+        self.scripts.submit_as(self.node.now(), UserId::of(self.user), connection, Box::new(job));
         handle
     }
 

@@ -60,7 +60,7 @@ impl Connection {
 
     /// The oldest run as a job, even if it has no script.
     pub fn job_without_node(&mut self) -> Option<Job> {
-        self.job_of(0)
+        self.job_of(0).map(|job| *job)
     }
 
     /// Ends that job's [`Stop::Run`].

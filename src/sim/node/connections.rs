@@ -231,7 +231,7 @@ impl NodeCommands for RecordingView<'_> {
         act(&mut self.process.redis_replicas.borrow_mut())
     }
 
-    fn submit(&self, job: Job) {
+    fn submit(&self, job: Box<Job>) {
         self.process.submit_job(self.now, self.connection, job);
     }
 

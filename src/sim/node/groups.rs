@@ -150,7 +150,7 @@ impl GroupNode for Turn<'_> {
         self.shell.drain(self.now, freeze, slots) || self.mutant == Some(Mutant::LeftInOutbox)
     }
 
-    fn submit(&mut self, ticket: Ticket, job: Job) {
+    fn submit(&mut self, ticket: Ticket, job: Box<Job>) {
         self.scripts.submit(self.now, FORWARDED + ticket as usize, job);
     }
 

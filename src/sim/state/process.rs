@@ -191,7 +191,7 @@ fn prepare_writer(writer: &mut Writer, plan: &Plan) {
 
 impl Process {
     /// Gives the job of a connection to the thread that runs scripts.
-    pub fn submit_job(&self, now: Now, connection: usize, job: Job) {
+    pub fn submit_job(&self, now: Now, connection: usize, job: Box<Job>) {
         let mut scripts = self.scripts.borrow_mut();
         if self.has_script_users {
             scripts.submit_as(now, UserId::of(&connection.to_string()), connection, job);

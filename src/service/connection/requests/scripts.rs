@@ -51,14 +51,14 @@ impl Connection {
     }
 
     /// The oldest run, which has scripts, as a job.
-    pub(crate) fn take_job(&mut self) -> Job {
+    pub(crate) fn take_job(&mut self) -> Box<Job> {
         self.runs.current.fill_in_states();
         self.job_of(0).expect("the run has scripts")
     }
 
     /// The run at position `at` of the queue as a job, even if the run has no script. `None` for a
     /// scan, for a batch that was too long to keep, and while another job has the run's scripts.
-    pub(crate) fn job_of(&mut self, at: usize) -> Option<Job> {
+    pub(crate) fn job_of(&mut self, at: usize) -> Option<Box<Job>> {
         let follows_message = self.runs.iter().take(at).any(|run| run.next_publication().is_some());
         self.runs.jobs += 1;
         let caller = Caller::new(&self.state, self.runs.jobs);
@@ -68,7 +68,7 @@ impl Connection {
         }
         let own_message = run.next_publication().filter(|at| *at < run.unanswered_shapes().len());
         let job = Job::new(run.take_steps(), run.consistency(), caller);
-        Some(Job {
+        Some(Box::new(Job {
             is_transaction: run.scripts.watched.is_some(),
             watched: run.scripts.watched.clone().unwrap_or_default(),
             tracks_keys: run.scripts.tracks_keys,
@@ -76,7 +76,7 @@ impl Connection {
             request_bytes: self.long.reserved_bytes(),
             publish_barrier: if follows_message { Some(0) } else { own_message },
             ..job
-        })
+        }))
     }
 
     /// Lets the strong job of the run at position `at` see the client's own eventual writes.

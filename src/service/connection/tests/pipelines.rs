@@ -220,7 +220,7 @@ impl Model {
                     let outcomes = self.write(&commands);
                     self.flights[at] = Flight::Written(outcomes);
                 } else if let Some(job) = self.connection.job_of(at) {
-                    self.flights[at] = Flight::Ended(self.run_job(job));
+                    self.flights[at] = Flight::Ended(self.run_job(*job));
                 }
             }
             match &self.flights[at] {
@@ -262,7 +262,7 @@ impl Model {
                 self.finish_write(outcomes);
             }
             (RunKind::Script, refusal) => {
-                let job = self.connection.take_job();
+                let job = *self.connection.take_job();
                 let end = match refusal.filter(|_| job.consistency != ReadConsistency::Local) {
                     Some(why) => JobEnd::Unserved(why),
                     None => self.run_job(job),

@@ -29,7 +29,10 @@ impl JobWait {
     /// Submits the job to the script thread, or forwards it if it names a key of another group.
     pub fn poll(&mut self, conn: &mut Connection, view: &impl NodeView) -> Option<Next> {
         let job = match self.moving.take() {
-            Some(job) => Job { after: None, handle: JobHandle::default(), ..*job },
+            Some(mut job) => {
+                (job.after, job.handle) = (None, JobHandle::default());
+                job
+            }
             None => {
                 let mut job = conn.take_job();
                 conn.show_undrained(view, 0, &mut job);
@@ -41,7 +44,7 @@ impl JobWait {
             if job.no_loop && job.tracks_keys {
                 track_named(view, &job, conn.run().keys.number);
             }
-            return Some(Next::Ask(Request::Forwarded(ForwardedRequest::Job(Box::new(job)))));
+            return Some(Next::Ask(Request::Forwarded(ForwardedRequest::Job(job))));
         }
         let handle = submit(view, job, &conn.run().keys);
         conn.runs.note_sent(0, SentAs::Job(handle), 0, false);
@@ -98,7 +101,7 @@ impl JobWait {
 }
 
 /// Gives a job to the script thread. `keys` are the tracked keys of the job's run.
-pub(crate) fn submit(view: &impl NodeView, job: Job, keys: &RunKeys) -> JobHandle {
+pub(crate) fn submit(view: &impl NodeView, job: Box<Job>, keys: &RunKeys) -> JobHandle {
     // Any other job shares its entry, so NOLOOP cannot tell its changes from other clients'.
     if job.no_loop {
         view.track(keys)
