@@ -19,8 +19,8 @@ const INCLUDED: [&str; 4] = ["common.sh", "early.sh", "machines.sh", "namespaces
 const NOT_RUN: &[(&str, &str, &str)] =
     &[("security", "nodesync 5000 10", "its peers have one id, which these releases refuse too")];
 
-/// Words that the releases' scenarios expect to be refused, and that a node now accepts. Beside each
-/// are words that it still refuses with that error.
+/// Settings that the releases' scenarios use as examples of a refusal, and that a node now accepts.
+/// Each is paired with a setting that still gets the expected error.
 const ACCEPTED: [(&str, &str); 2] = [
     ("slowlog-max-len 8 appendonly no", "slowlog-max-len 8 databases 2"),
     ("slowlog-max-len 8 repl-timeout 60", "slowlog-max-len 8 nosuch 60"),
