@@ -199,8 +199,8 @@ impl NodeCommands for FakeNode<'_> {
 
     fn listen(&self, _: &SubscriptionChange, _: &mut dyn FnMut(&Push)) {}
 
-    fn submit(&self, job: Job) {
-        self.job.replace(Some(job));
+    fn submit(&self, job: Box<Job>) {
+        self.job.replace(Some(*job));
     }
 
     fn job_end(&self) -> Option<JobEnd> {
