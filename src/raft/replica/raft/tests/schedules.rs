@@ -1,12 +1,12 @@
 //! The simulator draws long schedules at random, and so can miss a short and unlikely one. This
-//! search tries every short schedule of three [`Raft`] values, breadth first. It looks for a
-//! committed entry that changes or gets lost, and for a stale read.
+//! search tries every short schedule of three [`Raft`] values. It looks for a committed entry that
+//! changes or gets lost, and for a stale read.
 //!
 //! Messages arrive in any order or never, disks sync at any time, and a crash loses all that is not
 //! synced. Two things take one step, to keep the search small: an election, and an append with the
 //! probes before it. Appends carry one entry.
 
-use std::collections::{BTreeMap, HashSet, VecDeque};
+use std::collections::{BTreeMap, HashMap};
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::mem;
 use std::rc::Rc;
@@ -335,6 +335,10 @@ impl World {
             raft.receive_vote_reply(voter, reply);
             assert_eq!(raft.count_votes(true), Some(Won::Election));
             raft.become_leader(NOW, Payload::Noop, effects);
+            // As `Replica` does: the new leader serves the reads that have waited for the old one.
+            for read in raft.reads_mut().take_forwarded() {
+                raft.read(read, effects);
+            }
         });
     }
 
@@ -389,33 +393,48 @@ impl World {
     }
 }
 
-/// Tries all schedules of up to `steps_max` steps. Returns the number of different states, or a
-/// shortest schedule that breaks an invariant.
-fn search(budget: Budget, steps_max: usize, bug: Option<Bug>) -> Result<usize, String> {
-    let mut seen = HashSet::new();
-    let mut open = VecDeque::from([(World::new(budget, bug), Vec::<Rc<Step>>::new())]);
-    while let Some((world, schedule)) = open.pop_front() {
-        for step in world.steps() {
-            let mut next = world.clone();
-            next.take(step.clone());
-            let schedule = || [&schedule[..], &[Rc::new(step.clone())]].concat();
-            if let Some(violation) = next.violation {
-                return Err(format!("{violation}, after {:#?}", schedule()));
-            }
-            if seen.insert(next.hash()) && schedule().len() < steps_max {
-                open.push_back((next, schedule()));
-            }
-        }
+/// Tries all schedules of up to `steps_max` steps. The error has a shortest schedule that breaks an
+/// invariant.
+fn search(budget: Budget, steps_max: u8, bug: Option<Bug>) -> Result<(), String> {
+    let (start, mut seen) = (World::new(budget, bug), HashMap::new());
+    // Iterative deepening: a breadth-first search would keep millions of whole worlds.
+    for steps in 1..=steps_max {
+        explore(&start, steps, &mut Vec::new(), &mut seen)?;
+        println!("{} states within {steps} steps", seen.len());
     }
-    Ok(seen.len())
+    Ok(())
+}
+
+/// Continues `schedule` by up to `steps` steps. `seen` has the hash of each known state, and the
+/// number of steps that were tried from there.
+fn explore(
+    world: &World,
+    steps: u8,
+    schedule: &mut Vec<Step>,
+    seen: &mut HashMap<u64, u8>,
+) -> Result<(), String> {
+    for step in world.steps() {
+        let mut next = world.clone();
+        next.take(step.clone());
+        schedule.push(step);
+        if let Some(violation) = next.violation {
+            return Err(format!("{violation}, after {schedule:#?}"));
+        }
+        let tried = seen.entry(next.hash()).or_default();
+        if *tried < steps - 1 {
+            *tried = steps - 1;
+            explore(&next, steps - 1, schedule, seen)?;
+        }
+        schedule.pop();
+    }
+    Ok(())
 }
 
 const WRITES: Budget = Budget { writes: 2, reads: 0, elections: 3, crashes: 1 };
 const READS: Budget = Budget { writes: 1, reads: 1, elections: 1, crashes: 1 };
 
-fn assert_safe(budget: Budget, steps_max: usize) {
-    let states = search(budget, steps_max, None).unwrap_or_else(|found| panic!("{found}"));
-    println!("{states} states within {steps_max} steps");
+fn assert_safe(budget: Budget, steps_max: u8) {
+    search(budget, steps_max, None).unwrap_or_else(|found| panic!("{found}"));
 }
 
 #[test]
@@ -438,9 +457,15 @@ fn the_search_finds_planted_bugs() {
     assert!(found.starts_with("a read is stale"), "{found}");
 }
 
+// Each of these two tests visits over a million states. A further step would triple that at least.
 #[test]
-#[ignore = "takes minutes, and some GB of memory"]
-fn no_longer_schedule_breaks_an_invariant() {
-    assert_safe(WRITES, 9);
-    assert_safe(READS, 11);
+#[ignore = "long: .ci/release"]
+fn no_schedule_with_more_elections_loses_a_committed_entry() {
+    assert_safe(WRITES, 7);
+}
+
+#[test]
+#[ignore = "long: .ci/release"]
+fn no_schedule_with_an_election_and_a_crash_has_a_stale_read() {
+    assert_safe(READS, 9);
 }
