@@ -4,6 +4,7 @@ use std::net::Shutdown;
 
 use rustix::process::Signal;
 
+use super::frozen_majority::{await_admission, within_a_lease};
 use crate::common::client::{Resp, ask};
 use crate::common::cluster::{Cluster, Node};
 use crate::common::{SOON, eventually, shared};
@@ -15,14 +16,14 @@ fn send(client: &mut Resp, command: &str) {
 }
 
 /// A client each of whose commands has an entry of its own in the log of this leader.
-fn with_entries(leader: &Node, commands: &[&str]) -> Resp {
+fn with_entries(leader: &Node, commands: &[&str]) -> Option<Resp> {
     let (mut client, mut observer) = (leader.resp(), leader.resp());
     for command in commands {
         let before = observer.info("raft_last_index");
         send(&mut client, command);
-        eventually(command, SOON, || (observer.info("raft_last_index") != before).then_some(()));
+        await_admission(|| observer.info("raft_last_index") != before)?;
     }
-    client
+    Some(client)
 }
 
 fn expect_numbers(client: &mut Resp, numbers: &[u64]) {
@@ -32,7 +33,7 @@ fn expect_numbers(client: &mut Resp, numbers: &[u64]) {
     }
 }
 
-fn runs_in_flight_outlast_what_happens_to_their_client(io: &str) {
+fn runs_in_flight_outlast_what_happens_to_their_client(io: &str) -> Option<()> {
     let _shared = shared();
     let mut cluster = Cluster::new(2, &["--io", io, "--request-timeout", "60000"]);
     // The leader must not miss its stopped follower. That one is elected first, and hands over.
@@ -45,15 +46,15 @@ fn runs_in_flight_outlast_what_happens_to_their_client(io: &str) {
 
     // INFO is a barrier, so the last command is still in the input when that ends.
     let script = format!("{INCR_BY_SCRIPT} other");
-    let mut half_closed = with_entries(leader, &["INCR a", "INCR a", &script]);
+    let mut half_closed = with_entries(leader, &["INCR a", "INCR a", &script])?;
     ["INFO server", "INCR a"].iter().for_each(|command| send(&mut half_closed, command));
     half_closed.stream().shutdown(Shutdown::Write).unwrap();
 
-    let mut killed = with_entries(leader, &["INCRBY c 10", "INCRBY c 10"]);
+    let mut killed = with_entries(leader, &["INCRBY c 10", "INCRBY c 10"])?;
     let address = killed.stream().local_addr().unwrap().to_string();
     assert!(admin.call(&["CLIENT", "KILL", &address]).unwrap().is_ok());
 
-    let mut paused = with_entries(leader, &["INCR d", "INCR d"]);
+    let mut paused = with_entries(leader, &["INCR d", "INCR d"])?;
     assert!(ask(&mut admin, "CLIENT PAUSE 600000 WRITE").is_ok());
     send(&mut paused, "INCR d");
     follower.signal(Signal::CONT);
@@ -69,7 +70,7 @@ fn runs_in_flight_outlast_what_happens_to_their_client(io: &str) {
 
     // The writes of its early replies fail, which must not drop its later requests.
     follower.signal(Signal::STOP);
-    let mut gone = with_entries(leader, &["INCR b", "INCR b"]);
+    let mut gone = with_entries(leader, &["INCR b", "INCR b"])?;
     gone.send_bytes(&b"INFO server\r\nINCR b\r\n".repeat(4)).unwrap();
     drop(gone);
     follower.signal(Signal::CONT);
@@ -77,14 +78,15 @@ fn runs_in_flight_outlast_what_happens_to_their_client(io: &str) {
         (admin.info("connected_clients") == "2").then_some(())
     });
     assert_eq!(admin.get("b").as_deref(), Some("6"), "a client need not wait for its replies");
+    Some(())
 }
 
 #[test]
 fn in_a_loop() {
-    runs_in_flight_outlast_what_happens_to_their_client("poll");
+    within_a_lease(|| runs_in_flight_outlast_what_happens_to_their_client("poll"));
 }
 
 #[test]
 fn on_threads() {
-    runs_in_flight_outlast_what_happens_to_their_client("threads");
+    within_a_lease(|| runs_in_flight_outlast_what_happens_to_their_client("threads"));
 }

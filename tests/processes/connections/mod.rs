@@ -5,6 +5,7 @@ mod backpressure;
 pub mod caches;
 mod client;
 pub mod examples;
+pub mod frozen_majority;
 mod in_flight;
 mod last_words;
 pub mod limits;

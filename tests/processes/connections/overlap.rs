@@ -3,9 +3,10 @@
 
 use rustix::process::Signal;
 
+use super::frozen_majority::{await_admission, within_a_lease};
 use crate::common::client::{Reply, Resp, ask, request};
 use crate::common::cluster::Cluster;
-use crate::common::{SOON, eventually, shared};
+use crate::common::shared;
 
 /// Pieces of a pipeline with one write each, and the last reply to each.
 const PIECES: [(&str, i64); 8] = [
@@ -24,14 +25,14 @@ fn index(leader: &mut Resp, name: &str) -> u64 {
 }
 
 /// Sends each piece once the leader has appended the one before.
-fn send_pieces(client: &mut Resp, key: &str, leader: &mut Resp) {
+fn send_pieces(client: &mut Resp, key: &str, leader: &mut Resp) -> Option<()> {
     for (piece, _) in PIECES {
         let (piece, before) = (piece.replace('$', key), index(leader, "last"));
         let encode = |command: &str| request(&command.split(' ').collect::<Vec<_>>());
         client.send_bytes(&piece.split("; ").flat_map(encode).collect::<Vec<_>>()).unwrap();
-        let what = format!("{piece} is proposed");
-        eventually(&what, SOON, || (index(leader, "last") > before).then_some(()));
+        await_admission(|| index(leader, "last") > before)?;
     }
+    Some(())
 }
 
 fn expect_replies(client: &mut Resp) {
@@ -45,7 +46,7 @@ fn expect_replies(client: &mut Resp) {
     }
 }
 
-fn later_requests_are_proposed_before_earlier_ones_commit(io: &str) {
+fn later_requests_are_proposed_before_earlier_ones_commit(io: &str) -> Option<()> {
     let _shared = shared();
     // Two of four members are no majority, but no time-out tells them so.
     let mut cluster = Cluster::new(4, &["--io", io, "--request-timeout", "60000"]);
@@ -64,7 +65,7 @@ fn later_requests_are_proposed_before_earlier_ones_commit(io: &str) {
     for (node, key) in running.iter().zip(["at-follower", "at-leader"]) {
         let (mut client, mut subscriber) = (node.resp(), node.resp());
         subscriber.call(&["SUBSCRIBE", key]).unwrap();
-        send_pieces(&mut client, key, &mut leader);
+        send_pieces(&mut client, key, &mut leader)?;
         assert_eq!(ask(&mut subscriber, "PING").items()[0], *"pong", "no message before its write");
         clients.push((client, subscriber));
     }
@@ -74,16 +75,17 @@ fn later_requests_are_proposed_before_earlier_ones_commit(io: &str) {
         expect_replies(client);
         assert_eq!(subscriber.receive().unwrap().items()[2], *"message");
     }
+    Some(())
 }
 
 #[test]
 fn a_loop_proposes_later_requests_before_earlier_ones_commit() {
-    later_requests_are_proposed_before_earlier_ones_commit("poll");
+    within_a_lease(|| later_requests_are_proposed_before_earlier_ones_commit("poll"));
 }
 
 #[test]
 fn a_thread_proposes_later_requests_before_earlier_ones_commit() {
-    later_requests_are_proposed_before_earlier_ones_commit("threads");
+    within_a_lease(|| later_requests_are_proposed_before_earlier_ones_commit("threads"));
 }
 
 /// Sends the commands that semicolons separate at once, and returns their replies.

@@ -17,6 +17,7 @@ use crate::common::cluster::{Cluster, KillOnDrop, Node};
 use crate::common::groups::{ALL, Groups};
 use crate::common::tool::{command, run};
 use crate::common::{SOON, eventually, shared};
+use crate::connections::frozen_majority::{await_admission, within_a_lease};
 
 /// A request that a proxy has read, and has not passed on.
 struct HeldRequest {
@@ -182,33 +183,36 @@ fn a_late_import_overwrites_no_newer_value() {
     }
 }
 
+fn freeze_a_leader_with_an_import(io: &str) -> Option<()> {
+    // The leader must take the write before it misses its followers, and keep it.
+    let flags = ["--io", io, "--election-timeout=2000", "--request-timeout=600000"];
+    let mut cluster = Cluster::start(3, &flags);
+    let (followers, [leader]) = cluster.nodes.split_at_mut(2) else { unreachable!() };
+    let mut import = command(&format!("import --node {} -", leader.port));
+    let mut tool = KillOnDrop(import.stdin(Stdio::piped()).spawn().unwrap());
+    followers.iter().for_each(|node| node.signal(Signal::STOP));
+    let line = format!("{{\"key\":\"k\",\"value\":\"{}\"}}\n", "o".repeat(10_000));
+    tool.0.stdin.take().unwrap().write_all(line.as_bytes()).unwrap();
+    await_admission(|| leader.info_number("pending_bytes") >= 10_000)?;
+    leader.signal(Signal::STOP);
+    drop(tool);
+    // The entry is lost with their sockets.
+    followers.iter_mut().for_each(Node::kill);
+    followers.iter_mut().for_each(Node::start);
+    followers.iter().for_each(Node::wait_until_ready);
+    assert_eq!(settled_value(&followers[0], "k"), Reply::Nil);
+    followers[0].resp().set("k", "new");
+    leader.signal(Signal::CONT);
+    await_no_clients(leader);
+    assert!(settled_value(leader, "k") == *"new", "{io}");
+    Some(())
+}
+
 #[test]
 fn a_frozen_leader_does_not_send_an_import_to_its_successor() {
     let _shared = shared();
     for io in ["poll", "threads"] {
-        // The leader must take the write before it misses its followers, and keep it.
-        let flags = ["--io", io, "--election-timeout=2000", "--request-timeout=600000"];
-        let mut cluster = Cluster::start(3, &flags);
-        let (followers, [leader]) = cluster.nodes.split_at_mut(2) else { unreachable!() };
-        let mut import = command(&format!("import --node {} -", leader.port));
-        let mut tool = KillOnDrop(import.stdin(Stdio::piped()).spawn().unwrap());
-        followers.iter().for_each(|node| node.signal(Signal::STOP));
-        let line = format!("{{\"key\":\"k\",\"value\":\"{}\"}}\n", "o".repeat(10_000));
-        tool.0.stdin.take().unwrap().write_all(line.as_bytes()).unwrap();
-        eventually("it has the write", SOON, || {
-            (leader.info_number("pending_bytes") >= 10_000).then_some(())
-        });
-        leader.signal(Signal::STOP);
-        drop(tool);
-        // The entry is lost with their sockets.
-        followers.iter_mut().for_each(Node::kill);
-        followers.iter_mut().for_each(Node::start);
-        followers.iter().for_each(Node::wait_until_ready);
-        assert_eq!(settled_value(&followers[0], "k"), Reply::Nil);
-        followers[0].resp().set("k", "new");
-        leader.signal(Signal::CONT);
-        await_no_clients(leader);
-        assert!(settled_value(leader, "k") == *"new", "{io}");
+        within_a_lease(|| freeze_a_leader_with_an_import(io));
     }
 }
 
