@@ -172,7 +172,7 @@ impl<L> Lane<L> {
     }
 
     /// Returns the next unit as [`Lane::next`] does, and notes that its run begins at `now`.
-    pub fn begin_next(&mut self, now: Now) -> (&mut Job, usize) {
+    pub fn begin_next(&mut self, now: Now) -> (&mut Box<Job>, usize) {
         let pending = &mut self.jobs[self.cursor.job];
         if self.cursor.step == 0 {
             pending.begun = now;
@@ -182,15 +182,15 @@ impl<L> Lane<L> {
 
     /// Takes the job of the next unit for a run on another thread, with the unit's first step. The
     /// caller must hold the lane until [`Lane::return_next`].
-    pub fn lend_next(&mut self, now: Now) -> (Job, usize) {
+    pub fn lend_next(&mut self, now: Now) -> (Box<Job>, usize) {
         let (job, at) = self.begin_next(now);
         let empty = Job::new(Vec::new(), job.consistency, job.caller.clone());
-        (mem::replace(job, empty), at)
+        (mem::replace(job, Box::new(empty)), at)
     }
 
     /// Takes back the job of [`Lane::lend_next`].
-    pub fn return_next(&mut self, job: Job) {
-        *self.jobs[self.cursor.job].job = job;
+    pub fn return_next(&mut self, job: Box<Job>) {
+        self.jobs[self.cursor.job].job = job;
     }
 
     /// Returns a reader job that loads the cold values of the next job's declared keys. `None` if

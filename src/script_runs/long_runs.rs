@@ -58,7 +58,7 @@ enum LongTask {
 /// The next unit of a lane, with the job that the lane has lent.
 pub(super) struct LongUnit {
     pub lane: LaneId,
-    pub job: Job,
+    pub job: Box<Job>,
     /// The unit's first step.
     pub at: usize,
     /// True if the store has every entry that the job must see.

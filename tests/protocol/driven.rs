@@ -373,7 +373,7 @@ impl NodeCommands for FakeNode {
             }
         };
         // A node runs the job on its thread for scripts, which has limits of its own.
-        let run = || *self.job_end.borrow_mut() = Some(super::scripted::run(*job, store, answer));
+        let run = || *self.job_end.borrow_mut() = Some(super::scripted::run(job, store, answer));
         allocations::admit(allocations::measure(run).peak);
     }
 

@@ -77,7 +77,7 @@ pub fn keeping_interpreter<T>(act: impl FnOnce() -> T) -> T {
 }
 
 /// Runs a job to its end. `answer` serves its requests.
-pub fn run(job: Job, store: Arc<Store>, answer: impl Fn(Request) -> Answer) -> JobEnd {
+pub fn run(job: Box<Job>, store: Arc<Store>, answer: impl Fn(Request) -> Answer) -> JobEnd {
     KEPT.with_borrow_mut(|kept| match kept {
         Some(scripts) => run_in(scripts, job, &store, &answer),
         None => run_in(&mut new_scripts(), job, &store, &answer),
@@ -86,12 +86,12 @@ pub fn run(job: Job, store: Arc<Store>, answer: impl Fn(Request) -> Answer) -> J
 
 fn run_in(
     scripts: &mut Scripts<()>,
-    job: Job,
+    job: Box<Job>,
     store: &Arc<Store>,
     answer: &dyn Fn(Request) -> Answer,
 ) -> JobEnd {
     let node: Rc<dyn ScriptNode> = Rc::new(Node(Arc::clone(store)));
-    scripts.submit(Now(0), (), Box::new(job));
+    scripts.submit(Now(0), (), job);
     loop {
         let mut asked = Asked::default();
         scripts.work(&node, &mut asked);
