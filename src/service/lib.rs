@@ -122,6 +122,7 @@ pub use forwarding::forwarded::{
 };
 pub use forwarding::rendering::Rendering;
 pub use forwarding::{plan, retry};
+pub use lease::LEASE;
 pub use node_view::{
     Administration, AwaitedEntry, BlockingPops, KeyTracking, Monitoring, NodeCommands, NodeState,
     NodeView, RunKind, Signal, StoreReads, Throttling, WORK_PERMITS_MAX, WakeUps, WorkPermit,

@@ -1,29 +1,33 @@
 //! Helpers for tests that freeze a majority, so that commands stay in flight.
 //!
 //! The other nodes admit strong commands only until their leases end (`src/service/lease.rs`). On a
-//! busy machine a test may miss that second, and then begins again.
+//! busy machine a test may miss that time, and then begins again.
 
-use std::time::{Duration, Instant};
+use std::time::Instant;
+
+use nodesync::service::LEASE;
 
 use crate::common::{SOON, eventually};
 
-/// After this time without a majority, a node's lease has surely ended.
-const LEASE_MAX: Duration = Duration::from_secs(2);
-
 const ATTEMPTS: usize = 20;
 
-/// Waits until a node has admitted a command. `None` if its lease has ended first.
-pub fn await_admission(mut is_admitted: impl FnMut() -> bool) -> Option<()> {
+/// The result of an attempt. The error names the command that has come too late for the lease.
+pub type InLease<T = ()> = Result<T, String>;
+
+/// Waits until a node has admitted this command, or until its lease has surely ended.
+pub fn await_admission(command: &str, mut is_admitted: impl FnMut() -> bool) -> InLease {
     let started = Instant::now();
     eventually("the lease ends", SOON, || {
-        let admitted = is_admitted().then_some(());
-        (admitted.is_some() || started.elapsed() > LEASE_MAX).then_some(admitted)
+        if is_admitted() {
+            return Some(Ok(()));
+        }
+        (started.elapsed() > 2 * LEASE).then(|| Err(command.into()))
     })
 }
 
-/// Repeats `attempt` while it returns the `None` of [`await_admission`].
+/// Repeats `attempt` until all its commands have come in time.
 #[track_caller]
-pub fn within_a_lease(mut attempt: impl FnMut() -> Option<()>) {
-    let is_done = (0..ATTEMPTS).any(|_| attempt().is_some());
-    assert!(is_done, "in each attempt, a command has not reached the log");
+pub fn within_a_lease(mut attempt: impl FnMut() -> InLease) {
+    let late: Vec<_> = (0..ATTEMPTS).map_while(|_| attempt().err()).collect();
+    assert!(late.len() < ATTEMPTS, "each attempt has missed the lease, with: {late:?}");
 }

@@ -4,7 +4,7 @@ use std::net::Shutdown;
 
 use rustix::process::Signal;
 
-use super::frozen_majority::{await_admission, within_a_lease};
+use super::frozen_majority::{InLease, await_admission, within_a_lease};
 use crate::common::client::{Resp, ask};
 use crate::common::cluster::{Cluster, Node};
 use crate::common::{SOON, eventually, shared};
@@ -16,14 +16,14 @@ fn send(client: &mut Resp, command: &str) {
 }
 
 /// A client each of whose commands has an entry of its own in the log of this leader.
-fn with_entries(leader: &Node, commands: &[&str]) -> Option<Resp> {
+fn with_entries(leader: &Node, commands: &[&str]) -> InLease<Resp> {
     let (mut client, mut observer) = (leader.resp(), leader.resp());
     for command in commands {
         let before = observer.info("raft_last_index");
         send(&mut client, command);
-        await_admission(|| observer.info("raft_last_index") != before)?;
+        await_admission(command, || observer.info("raft_last_index") != before)?;
     }
-    Some(client)
+    Ok(client)
 }
 
 fn expect_numbers(client: &mut Resp, numbers: &[u64]) {
@@ -33,7 +33,7 @@ fn expect_numbers(client: &mut Resp, numbers: &[u64]) {
     }
 }
 
-fn runs_in_flight_outlast_what_happens_to_their_client(io: &str) -> Option<()> {
+fn runs_in_flight_outlast_what_happens_to_their_client(io: &str) -> InLease {
     let _shared = shared();
     let mut cluster = Cluster::new(2, &["--io", io, "--request-timeout", "60000"]);
     // The leader must not miss its stopped follower. That one is elected first, and hands over.
@@ -78,7 +78,7 @@ fn runs_in_flight_outlast_what_happens_to_their_client(io: &str) -> Option<()> {
         (admin.info("connected_clients") == "2").then_some(())
     });
     assert_eq!(admin.get("b").as_deref(), Some("6"), "a client need not wait for its replies");
-    Some(())
+    Ok(())
 }
 
 #[test]

@@ -3,7 +3,7 @@
 
 use rustix::process::Signal;
 
-use super::frozen_majority::{await_admission, within_a_lease};
+use super::frozen_majority::{InLease, await_admission, within_a_lease};
 use crate::common::client::{Reply, Resp, ask, request};
 use crate::common::cluster::Cluster;
 use crate::common::shared;
@@ -25,14 +25,14 @@ fn index(leader: &mut Resp, name: &str) -> u64 {
 }
 
 /// Sends each piece once the leader has appended the one before.
-fn send_pieces(client: &mut Resp, key: &str, leader: &mut Resp) -> Option<()> {
+fn send_pieces(client: &mut Resp, key: &str, leader: &mut Resp) -> InLease {
     for (piece, _) in PIECES {
         let (piece, before) = (piece.replace('$', key), index(leader, "last"));
         let encode = |command: &str| request(&command.split(' ').collect::<Vec<_>>());
         client.send_bytes(&piece.split("; ").flat_map(encode).collect::<Vec<_>>()).unwrap();
-        await_admission(|| index(leader, "last") > before)?;
+        await_admission(&piece, || index(leader, "last") > before)?;
     }
-    Some(())
+    Ok(())
 }
 
 fn expect_replies(client: &mut Resp) {
@@ -46,7 +46,7 @@ fn expect_replies(client: &mut Resp) {
     }
 }
 
-fn later_requests_are_proposed_before_earlier_ones_commit(io: &str) -> Option<()> {
+fn later_requests_are_proposed_before_earlier_ones_commit(io: &str) -> InLease {
     let _shared = shared();
     // Two of four members are no majority, but no time-out tells them so.
     let mut cluster = Cluster::new(4, &["--io", io, "--request-timeout", "60000"]);
@@ -75,7 +75,7 @@ fn later_requests_are_proposed_before_earlier_ones_commit(io: &str) -> Option<()
         expect_replies(client);
         assert_eq!(subscriber.receive().unwrap().items()[2], *"message");
     }
-    Some(())
+    Ok(())
 }
 
 #[test]

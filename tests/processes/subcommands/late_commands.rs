@@ -17,7 +17,7 @@ use crate::common::cluster::{Cluster, KillOnDrop, Node};
 use crate::common::groups::{ALL, Groups};
 use crate::common::tool::{command, run};
 use crate::common::{SOON, eventually, shared};
-use crate::connections::frozen_majority::{await_admission, within_a_lease};
+use crate::connections::frozen_majority::{InLease, await_admission, within_a_lease};
 
 /// A request that a proxy has read, and has not passed on.
 struct HeldRequest {
@@ -183,7 +183,7 @@ fn a_late_import_overwrites_no_newer_value() {
     }
 }
 
-fn freeze_a_leader_with_an_import(io: &str) -> Option<()> {
+fn freeze_a_leader_with_an_import(io: &str) -> InLease {
     // The leader must take the write before it misses its followers, and keep it.
     let flags = ["--io", io, "--election-timeout=2000", "--request-timeout=600000"];
     let mut cluster = Cluster::start(3, &flags);
@@ -193,7 +193,7 @@ fn freeze_a_leader_with_an_import(io: &str) -> Option<()> {
     followers.iter().for_each(|node| node.signal(Signal::STOP));
     let line = format!("{{\"key\":\"k\",\"value\":\"{}\"}}\n", "o".repeat(10_000));
     tool.0.stdin.take().unwrap().write_all(line.as_bytes()).unwrap();
-    await_admission(|| leader.info_number("pending_bytes") >= 10_000)?;
+    await_admission("import", || leader.info_number("pending_bytes") >= 10_000)?;
     leader.signal(Signal::STOP);
     drop(tool);
     // The entry is lost with their sockets.
@@ -205,7 +205,7 @@ fn freeze_a_leader_with_an_import(io: &str) -> Option<()> {
     leader.signal(Signal::CONT);
     await_no_clients(leader);
     assert!(settled_value(leader, "k") == *"new", "{io}");
-    Some(())
+    Ok(())
 }
 
 #[test]

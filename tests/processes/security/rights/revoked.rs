@@ -1,7 +1,8 @@
 //! Everything that stays open obeys revoked rights.
 
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
+use nodesync::service::LEASE;
 use rustix::process::Signal;
 
 use super::{allowed, tenant};
@@ -9,6 +10,7 @@ use crate::common::client::ask;
 use crate::common::cluster::{Cluster, Node};
 use crate::common::groups::{Groups, LOWER, UPPER, key_in};
 use crate::common::{SOON, eventually, shared};
+use crate::connections::frozen_majority::{InLease, within_a_lease};
 use crate::groups::{assert_error, expect};
 use crate::indexes::search::{CREATE, fill};
 
@@ -138,6 +140,10 @@ fn a_frozen_node_of_another_group_admits_no_command_by_revoked_rights() {
 #[test]
 fn a_node_that_stops_does_not_confirm_a_revocation_within_the_lease_of_a_frozen_one() {
     let _shared = shared();
+    within_a_lease(stop_during_a_revocation);
+}
+
+fn stop_during_a_revocation() -> InLease {
     let cluster = Cluster::start(3, &[]);
     let [frozen, _, leader] = &cluster.nodes[..] else { unreachable!() };
     let (admin, observer) = (&mut leader.resp(), &mut leader.resp());
@@ -152,7 +158,9 @@ fn a_node_that_stops_does_not_confirm_a_revocation_within_the_lease_of_a_frozen_
     leader.signal(Signal::TERM);
     let reply = admin.receive().unwrap();
     // On a busy machine, the lease may end before the signal arrives.
-    if sent_at.elapsed() < Duration::from_secs(1) {
-        assert_error(&reply, &["UNKNOWN"]);
+    if reply.is_ok() && sent_at.elapsed() >= LEASE {
+        return Err("the signal".into());
     }
+    assert_error(&reply, &["UNKNOWN"]);
+    Ok(())
 }
