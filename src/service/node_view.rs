@@ -23,7 +23,7 @@ use nodesync_protocol::{
     RunKeys, SubscriptionChange, UnblockMode,
 };
 use nodesync_raft::replica::Status;
-use nodesync_store::{ReaderJob, Store};
+use nodesync_store::{Merges, ReaderJob, Store};
 
 use crate::blocking::pops::{BlockedId, PopState};
 use crate::feed::{Compacted, FeedPage, RedisReplicas};
@@ -167,9 +167,8 @@ pub trait StoreReads {
     /// Hands a job to a reader thread. The node wakes the client once the job has ended.
     fn submit_read(&self, job: ReaderJob);
 
-    /// The undrained eventual writes to the keys of these encoded commands. Returns the writes as
-    /// encoded commands, and their highest version.
-    fn undrained(&self, commands: &[u8]) -> (Vec<u8>, Version);
+    /// The undrained eventual writes to the keys of these encoded commands.
+    fn undrained(&self, commands: &[u8]) -> Merges;
 
     /// The latest changes of keys. `None` if the node does not keep them: see
     /// [`Feed::page`](super::Feed::page).

@@ -6,6 +6,7 @@
 //! |---|---|
 //! | `records` | holds the records in slots |
 //! | `slot_writer`, `overlays` | put the log's writes there, and this node's eventual ones |
+//! | `merges` | takes eventual writes into the log, in front of a command that must see them |
 //! | `accounting` | keeps their sizes and digests |
 //! | `node_memory`, `measure` | hold the limits of this process, and add up the memory in use |
 //! | `apply`, `read` | run the commands of an entry, and reads on any thread |
@@ -158,6 +159,7 @@ mod groups;
 mod indexes;
 mod loading;
 mod measure;
+mod merges;
 mod metadata;
 mod node_memory;
 mod optimistic;
@@ -225,6 +227,7 @@ pub use loading::look_ahead::LookAhead;
 pub use loading::preload::Loads;
 pub use loading::promises::{Promise, Promises};
 pub use measure::StoreMemory;
+pub use merges::Merges;
 pub use metadata::script_bound::NewText;
 pub use metadata::scripts::SharedScripts;
 pub use metadata::{

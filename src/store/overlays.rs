@@ -6,10 +6,11 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 
 use nodesync_base::types::{Database, Record, Version, Write};
 use nodesync_base::values::cold;
-use nodesync_commands::{Command, Exec, KeyPattern, Merge};
+use nodesync_commands::{Command, Exec, KeyPattern};
 
 use crate::accounting::published::Published;
 use crate::following::Following;
+use crate::merges::Merges;
 use crate::read::prefetch::{GROUP, Prefetcher};
 use crate::records::slot::{database_of, slot_of, slots_of};
 use crate::records::slots::Slots;
@@ -147,25 +148,24 @@ impl<'a> Overlays<'a> {
             .cloned()
     }
 
-    /// Encoded merges to be put in front of encoded commands that go through the log, so that these
+    /// The merges to put in front of encoded commands that go through the log, so that these
     /// commands see what eventual reads see on this node: one merge for each key that they name, or
     /// may find by a listing, a link or a pattern of SORT, and whose newest write the log has not
-    /// applied yet. Also the highest version among them. Cheap while the overlay is empty.
-    pub fn undrained(&self, commands: &[u8]) -> (Vec<u8>, Version) {
-        let mut merges = Vec::new();
-        let mut newest = Version::default();
+    /// applied yet. Cheap while the overlay is empty.
+    pub fn undrained(&self, commands: &[u8]) -> Merges {
         // A connection's own writes are counted before their answer, so a connection that looks for
         // its own writes never stops here by mistake.
         if self.slots.overlaid() == 0 {
-            return (merges, newest);
+            return Merges::default();
         }
+        let mut writes = Vec::new();
         let mut met = HashSet::new();
         let mut patterns = BTreeMap::new();
         // A malformed command is reported where it is applied.
         for command in Command::decode_all(commands).map_while(Result::ok) {
             command.for_each_key(&mut |key| {
                 if met.insert(key) {
-                    newest = newest.max(self.push_undrained(key, &mut merges));
+                    writes.extend(self.undrained_write(key));
                 }
             });
             add_patterns(&command, &mut patterns);
@@ -179,19 +179,17 @@ impl<'a> Overlays<'a> {
                     });
                 };
                 // A second merge of the same write changes nothing.
-                for key in linked {
-                    newest = newest.max(self.push_undrained(&key, &mut merges));
-                }
+                writes.extend(linked.iter().filter_map(|key| self.undrained_write(key)));
             });
         }
         for (database, patterns) in patterns {
             for write in self.overlaid_by(database, &patterns) {
                 if !met.contains(write.key()) {
-                    newest = newest.max(self.push_undrained(write.key(), &mut merges));
+                    writes.extend(self.undrained_write(write.key()));
                 }
             }
         }
-        (merges, newest)
+        Merges(writes)
     }
 
     /// The writes in the overlay whose keys one of these patterns of SORT may name.
@@ -208,16 +206,9 @@ impl<'a> Overlays<'a> {
         writes
     }
 
-    fn push_undrained(&self, key: &[u8], merges: &mut Vec<u8>) -> Version {
+    fn undrained_write(&self, key: &[u8]) -> Option<Write> {
         let slot = self.slots[slot_of(key)].read();
-        let Some(record) = slot.undrained(key, self.published.floor_of(Database::of(key))).cloned()
-        else {
-            return Version::default();
-        };
-        drop(slot);
-        let version = record.version();
-        Command::Merge(Merge { write: record }).encode(merges);
-        version
+        slot.undrained(key, self.published.floor_of(Database::of(key))).cloned()
     }
 
     /// The number of keys in a database. With `is_newest`, those that eventual readers find.

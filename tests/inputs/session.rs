@@ -38,7 +38,7 @@ use nodesync::service::{
     PopState, RedisReplicas, Request, RunKind, SearchEnd, SearchJob, Signal, StoreReads,
     Throttling, WakeUps, WorkPermit,
 };
-use nodesync::store::{Store, Writer};
+use nodesync::store::{Merges, Store, Writer};
 use nodesync::types::{
     Consistency, Database, Endpoints, Failure, Index, Key, KeyState, Level, Lifetime, MemberChange,
     NodeId, Outcome, Rejected, UnixTime, Unserved, Value, Version, Write,
@@ -173,9 +173,9 @@ impl StoreReads for FakeNode<'_> {
         job.run(&self.shared);
     }
 
-    fn undrained(&self, _: &[u8]) -> (Vec<u8>, Version) {
+    fn undrained(&self, _: &[u8]) -> Merges {
         self.is_update.set(true);
-        (Vec::new(), Version::default())
+        Merges::default()
     }
 
     fn changes(&self, _: Option<Index>, _: usize) -> Option<Result<FeedPage, Compacted>> {

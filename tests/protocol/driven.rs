@@ -23,7 +23,7 @@ use nodesync::service::{
     Throttling, WakeUps, WorkPermit,
 };
 pub use nodesync::store::testing::logged::{LoggedStore, NOW};
-use nodesync::store::{Change, Store};
+use nodesync::store::{Change, Merges, Store};
 use nodesync::testing::cold::{spill_changed, spill_in_memory};
 use nodesync::testing::search::run_at_once;
 use nodesync::types::groups::{SlotRange, SlotSet};
@@ -324,9 +324,9 @@ impl StoreReads for FakeNode {
         job.run(&self.shared);
     }
 
-    fn undrained(&self, _: &[u8]) -> (Vec<u8>, Version) {
+    fn undrained(&self, _: &[u8]) -> Merges {
         self.is_update.set(true);
-        (Vec::new(), Version::default())
+        Merges::default()
     }
 
     /// The latest change is that of the entry 12, and those up to 10 are no longer kept.

@@ -35,12 +35,13 @@ use nodesync_base::clock::Now;
 use nodesync_base::codec::ByteForm;
 use nodesync_base::types::groups::ForeignId;
 use nodesync_base::types::{
-    GroupId, Index, Outcome, QueuePlace, Rejected, RemoteReply, ReplyId, RequestId, Shortage,
-    UnixTime, Unknown, Unserved,
+    GroupId, Index, Outcome, QueuePlace, Rejected, RemoteReply, ReplyId, RequestId, Reserved,
+    Shortage, UnixTime, Unknown, Unserved,
 };
 use nodesync_raft::replica::latency::RoundTrip;
 use nodesync_raft::replica::timeouts::commit_timeout;
 use nodesync_service::Answers;
+use nodesync_store::Merges;
 
 use self::offers::Offers;
 use self::progress::ProgressReports;
@@ -162,6 +163,18 @@ impl Context<'_> {
         let mut place = QueuePlace::default();
         self.node.store().working_memory().wait(shortage, &mut place, &self.node.waker());
         place
+    }
+
+    /// Admits and [encodes](Merges::encode_before) merges in front of encoded commands.
+    pub fn encode_merges(
+        &self,
+        merges: Merges,
+        commands: &[u8],
+    ) -> Result<(Bytes, Reserved), Rejected> {
+        if !merges.is_empty() {
+            self.node.admit_merges(merges.newest(), merges.encoded_len())?;
+        }
+        merges.encode_before(commands, self.node.store().working_memory())
     }
 
     /// Calls the nodes at these addresses, in their order.

@@ -17,8 +17,8 @@ use bytes::Bytes;
 use nodesync_base::clock::Now;
 use nodesync_base::rng::Rng;
 use nodesync_base::types::{
-    Expiry, Failure, GroupId, Index, Outcome, QueuePlace, Rejected, StopReason, Unknown, Unserved,
-    Write,
+    Expiry, Failure, GroupId, Index, Outcome, QueuePlace, Rejected, Reserved, StopReason, Unknown,
+    Unserved, Write,
 };
 use nodesync_commands::{Boundary, Command, Del, Set, When};
 use nodesync_protocol::JobEnd;
@@ -73,6 +73,8 @@ struct RoutedRequest {
     /// request then shares no further call.
     is_alone: bool,
     cache_changes: CacheChanges,
+    /// The memory of the eventual writes that the request takes along.
+    _merges: Reserved,
 }
 
 #[derive(Debug)]
@@ -117,6 +119,7 @@ impl Router {
     /// Takes a request. The next [`Router::tick`] sends its first round.
     pub fn take(&mut self, cx: &mut Context<'_>, request: ForwardedRequest, reply_to: ReplyTo) {
         let mut cache_changes = CacheChanges::default();
+        let mut _merges = Reserved::default();
         let (request, piggybacked) = match request {
             ForwardedRequest::Piggybacked(request, positions) => (*request, Some(positions)),
             request => (request, None),
@@ -141,7 +144,10 @@ impl Router {
                 RequestKind::Write(entry),
             ),
             ForwardedRequest::Stamp(writes) => match as_strong_writes(cx, &writes) {
-                Ok(fan_out) => RequestWork::Commands(fan_out, RequestKind::Stamp),
+                Ok((fan_out, reserved)) => {
+                    _merges = reserved;
+                    RequestWork::Commands(fan_out, RequestKind::Stamp)
+                }
                 Err(reason) => return cx.answers.push(reply_to, Answer::Unserved(reason.into())),
             },
             ForwardedRequest::Listen(_)
@@ -173,6 +179,7 @@ impl Router {
             calls: 0,
             is_alone: false,
             cache_changes,
+            _merges,
         };
         self.requests.insert(number, request);
         self.agenda.insert((cx.node.now(), number));
@@ -574,7 +581,7 @@ impl Router {
 }
 
 /// Turns eventual writes into strong ones, ordered after this node's earlier writes to their keys.
-fn as_strong_writes(cx: &Context<'_>, writes: &[Write]) -> Result<FanOut, Rejected> {
+fn as_strong_writes(cx: &Context<'_>, writes: &[Write]) -> Result<(FanOut, Reserved), Rejected> {
     let mut commands = Vec::new();
     for write in writes {
         let key = write.key();
@@ -585,14 +592,9 @@ fn as_strong_writes(cx: &Context<'_>, writes: &[Write]) -> Result<FanOut, Reject
         }
         .encode(&mut commands);
     }
-    let (merges, newest) = cx.node.store().overlays().undrained(&commands);
-    if !merges.is_empty() {
-        cx.node.admit_merges(newest, merges.len())?;
-    }
-    Ok(FanOut::of_commands(
-        RoutedCommand::decode_all(&[merges, commands].concat().into()),
-        CommandOrder::ByKey,
-    ))
+    let merges = cx.node.store().overlays().undrained(&commands);
+    let (commands, reserved) = cx.encode_merges(merges, &commands)?;
+    Ok((FanOut::of_commands(RoutedCommand::decode_all(&commands), CommandOrder::ByKey), reserved))
 }
 
 /// The answer of a request with these outcomes.

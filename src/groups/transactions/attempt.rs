@@ -33,7 +33,7 @@ use bytes::Bytes;
 use nodesync_base::clock::Now;
 use nodesync_base::types::groups::{Action, Branch, Participant, TransactionId};
 use nodesync_base::types::{
-    Failure, GroupId, Key, NoMemory, Outcome, Rejected, StopReason, Unknown, Unserved,
+    Failure, GroupId, Key, NoMemory, Outcome, Rejected, Reserved, StopReason, Unknown, Unserved,
 };
 use nodesync_commands::{Command, Exists};
 use nodesync_protocol::JobEnd;
@@ -102,6 +102,7 @@ enum Phase {
     /// calls.
     Merge {
         is_before_run: bool,
+        _reserved: Reserved,
     },
     /// Waits for a ReadIndex from the groups that seem to be down, before `lock` or `prepare`.
     Probe {
@@ -268,12 +269,11 @@ impl Attempt {
                 self.call(cx, group, Call::Execute { execute, is_fresh: true })?;
                 self.enter(Phase::AwaitLock)
             }
-            (Phase::Merge { is_before_run: true } | Phase::Lock(..) | Phase::AwaitLock, None) => {
-                self.lock(cx, steps)
-            }
+            (Phase::Lock(..) | Phase::AwaitLock, None) => self.lock(cx, steps),
+            (Phase::Merge { is_before_run: true, .. }, None) => self.lock(cx, steps),
             (Phase::Probe { is_before_run: true }, None) => self.lock(cx, steps),
             (Phase::Run | Phase::Probe { is_before_run: false }, None) => self.after_run(cx, steps),
-            (Phase::Merge { is_before_run: false }, None) => self.execute(cx),
+            (Phase::Merge { is_before_run: false, .. }, None) => self.execute(cx),
             (Phase::Execute(_), None) if self.speculation().is_complete() => {
                 self.after_run(cx, steps)
             }
@@ -307,14 +307,14 @@ impl Attempt {
 
     /// Logs this node's eventual writes to these keys, because a connection may have seen them.
     fn merge(&mut self, cx: &mut Context<'_>, keys: &[Key], is_before_run: bool) -> PhaseResult {
-        let (merges, newest) = cx.node.store().overlays().undrained(&exists(keys));
-        if !merges.is_empty() {
-            let admitted = cx.node.admit_merges(newest, merges.len());
-            admitted.map_err(|rejected| StopReason::of(rejected.into()))?;
-            let write = Call::Write { id: cx.next_id(), commands: merges.into() };
+        let merges = cx.node.store().overlays().undrained(&exists(keys));
+        let encoded = cx.encode_merges(merges, &[]);
+        let (commands, _reserved) = encoded.map_err(|rejected| StopReason::of(rejected.into()))?;
+        if !commands.is_empty() {
+            let write = Call::Write { id: cx.next_id(), commands };
             self.call_any(cx, cx.hints.own(), write);
         }
-        self.enter(Phase::Merge { is_before_run })
+        self.enter(Phase::Merge { is_before_run, _reserved })
     }
 
     /// Asks those of these groups that seem to be down for a ReadIndex. True if it has asked any.

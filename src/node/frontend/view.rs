@@ -27,7 +27,7 @@ use nodesync_service::{
     ReplicaEvent, RunKind, SearchEnd, SearchJob, Signal, StoreReads, Throttling, WakeUps,
     WorkPermit,
 };
-use nodesync_store::{ReaderJob, Store};
+use nodesync_store::{Merges, ReaderJob, Store};
 
 use crate::clients::registry::ConnectedClient;
 use crate::search::queries;
@@ -143,7 +143,7 @@ impl StoreReads for ClientView<'_> {
         }
     }
 
-    fn undrained(&self, commands: &[u8]) -> (Vec<u8>, Version) {
+    fn undrained(&self, commands: &[u8]) -> Merges {
         self.shared.store.overlays().undrained(commands)
     }
 

@@ -220,10 +220,11 @@ impl<'a> RunningMigration<'a> {
         let Shared { core, store, .. } = self.shared;
         // Log the keys' eventual writes first: those are acknowledged before they are in the Raft
         // log. Otherwise the deletion would beat an acknowledged write that was never sent.
-        let (undrained, newest) = store.overlays().undrained(&reads);
-        if !undrained.is_empty() {
-            core.admit_merges(newest, undrained.len())?;
-            self.ask(Request::Write(undrained.into()))?;
+        let merges = store.overlays().undrained(&reads);
+        if !merges.is_empty() {
+            core.admit_merges(merges.newest(), merges.encoded_len())?;
+            let (commands, _reserved) = merges.encode_before(&[], store.working_memory())?;
+            self.ask(Request::Write(commands))?;
         }
         if !store.has_groups() {
             self.ask(Request::Read)?;

@@ -119,7 +119,7 @@ impl<C: Deref<Target = Coalescer>> Lookahead<'_, C> {
         let store = view.store();
         let is_plain = (!store.has_cold() || store.plan_loads(&batch).is_none())
             && writing::chunks_of(self.conn, view, &batch, run.may_take_long()).is_none()
-            && (!self.conn.sees_undrained(view, run) || view.undrained(&batch).0.is_empty())
+            && (!self.conn.sees_undrained(view, run) || view.undrained(&batch).is_empty())
             && writing::unless_served(store, &batch).is_none();
         is_plain.then_some(batch)
     }

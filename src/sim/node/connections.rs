@@ -20,7 +20,7 @@ use nodesync_service::{
     Next, NodeCommands, NodeState, PopState, RedisReplicas, Request, Requester, SearchEnd,
     SearchJob, StoreReads,
 };
-use nodesync_store::{ReaderJob, Store};
+use nodesync_store::{Merges, ReaderJob, Store};
 
 use super::handle::Node;
 use super::threads::Threads;
@@ -177,7 +177,7 @@ impl StoreReads for RecordingView<'_> {
         }
     }
 
-    fn undrained(&self, commands: &[u8]) -> (Vec<u8>, Version) {
+    fn undrained(&self, commands: &[u8]) -> Merges {
         if let Some(Command::IncrBy(IncrBy { key, .. })) =
             Command::decode_all(commands).find_map(Result::ok)
         {

@@ -199,15 +199,12 @@ impl OptimisticTransaction {
 
     /// Logs the eventual writes that an encoded command must see. True if there are any.
     fn merge_undrained(&mut self, encoded: &[u8]) -> bool {
-        let (merges, _) = self.store.overlays().undrained(encoded);
         let before = self.entry.bytes.len();
-        for command in Command::decode_all(&merges).flatten() {
+        for write in self.store.overlays().undrained(encoded).0 {
             // A key on the stage has had its merge, and no later segment would notice another one.
-            if let Command::Merge(Merge { write }) = &command
-                && !self.has_touched(write.key())
-            {
+            if !self.has_touched(write.key()) {
                 self.entry.newest = self.entry.newest.max(Some(write.version()));
-                command.encode(&mut self.entry.bytes);
+                Command::Merge(Merge { write }).encode(&mut self.entry.bytes);
             }
         }
         self.entry.bytes.len() > before

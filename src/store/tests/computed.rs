@@ -72,8 +72,8 @@ fn an_eventual_sort_sees_the_overlay_and_takes_it_to_the_log() {
     let sort = get_each(b"w:*", None);
     assert_eq!(store.read(&sort), Outcome::Values(vec![None]));
     assert_eq!(store.read_newest(&sort), Outcome::Values(vec![Some(b"1"[..].into())]));
-    let (merges, _) = store.overlays().undrained(&get_each(b"w:*", Some(b"to")).to_vec());
-    assert_eq!(merges, Command::Merge(Merge { write: weight }).to_vec());
+    let merges = store.overlays().undrained(&get_each(b"w:*", Some(b"to")).to_vec());
+    assert_eq!(merges.0, [weight]);
 }
 
 #[test]

@@ -4,7 +4,7 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::slice;
 
-use nodesync_base::types::{Database, Key, Level, MemoryLimit};
+use nodesync_base::types::{Database, Key, Level, MemoryLimit, Rejected};
 use nodesync_commands::*;
 use proptest::prelude::*;
 
@@ -14,6 +14,12 @@ use crate::{OptimisticTransaction, Store, WaitFor};
 
 fn newest(store: &Store, key: &[u8]) -> Outcome {
     store.read_newest(&Command::Get(Get { key }))
+}
+
+/// The commands after the merges that they need.
+fn with_merges(store: &Store, commands: &[u8]) -> Vec<u8> {
+    let merges = store.overlays().undrained(commands);
+    merges.encode_before(commands, store.working_memory()).unwrap().0.into()
 }
 
 #[test]
@@ -162,7 +168,7 @@ fn what_is_undrained_stands_in_front_of_the_commands_that_need_it() {
         Command::MSet(MSet { pairs: vec![(b"gone", b"x"), (b"done", b"x")], only_new: false }),
     ];
     let bytes = encoded(&commands);
-    assert!(store.overlays().undrained(&bytes).0.is_empty());
+    assert!(store.overlays().undrained(&bytes).is_empty());
     let done = write(b"done", Some(b"d"), 10);
     let more = [write(b"n", Some(b"7"), 30), write(b"gone", None, 40), write(b"else", None, 50)];
     store.overlays().put(slice::from_ref(&done));
@@ -173,13 +179,29 @@ fn what_is_undrained_stands_in_front_of_the_commands_that_need_it() {
         Command::Merge(Merge { write: write(b"n", Some(b"7"), 30) }),
         Command::Merge(Merge { write: write(b"gone", None, 40) }),
     ];
-    assert_eq!(store.overlays().undrained(&bytes), (encoded(&front), Version(40)));
+    let merges = store.overlays().undrained(&bytes);
+    assert_eq!((merges.encoded_len(), merges.newest()), (encoded(&front).len(), Version(40)));
+    assert_eq!(with_merges(&store, &bytes), [encoded(&front), bytes.clone()].concat());
     let entry = entry(&writer, &[&front[..], &commands[..1]].concat());
     let done = Applied::Done(vec![Outcome::Integer(8)]);
     assert_eq!(writer.apply(&entry, true), Ok(done));
     assert_eq!(store.slots.overlaid(), 1);
-    assert!(store.overlays().undrained(&bytes).0.is_empty());
-    assert!(store.overlays().undrained(&bytes[..3]).0.is_empty(), "half a command names no key");
+    assert!(store.overlays().undrained(&bytes).is_empty());
+    assert!(store.overlays().undrained(&bytes[..3]).is_empty(), "half a command names no key");
+}
+
+#[test]
+fn merges_share_the_working_memory() {
+    let store = Writer::new().store();
+    store.working_memory().set_max(8 << 20);
+    store.overlays().put(&[write(b"long", Some(&vec![0; 1_000_000]), 1)]);
+    let expire = requests::encoded("EXPIRE long 9");
+    let propose =
+        || store.overlays().undrained(&expire).encode_before(&expire, store.working_memory());
+    let mut in_flight: Vec<_> = (0..100).map_while(|_| propose().ok()).collect();
+    assert_eq!((in_flight.len(), propose().err()), (4, Some(Rejected::Busy)));
+    in_flight.pop();
+    assert!(propose().is_ok());
 }
 
 #[test]
@@ -210,7 +232,7 @@ fn listings_in_scripts_and_transactions_see_undrained_writes() {
         assert_eq!(size, Outcome::Integer(names.len() as i64), "{request}");
     }
     let multi = requests::encoded("INCR n; DBSIZE");
-    let commands = [store.overlays().undrained(&multi).0, multi].concat();
+    let commands = with_merges(&store, &multi);
     let outcome = requests::apply(&mut writer, commands, MemoryLimit::NONE);
     assert_eq!(outcome, Outcome::All(vec![Outcome::Integer(1), Outcome::Integer(3)]));
 }
@@ -232,7 +254,7 @@ fn only_an_eventual_write_after_an_eventual_watch_is_a_change() {
         let mut script = OptimisticTransaction::new(writer.store(), UnixTime(0), true);
         assert_eq!(script.watch(&Key::from(&b"k"[..]), states[0], Level::NEWEST), !is_changed);
         let exec = Command::Exec(Exec { watched: vec![(b"k", states[0])], commands: &[] }).to_vec();
-        let commands = [store.overlays().undrained(&exec).0, exec].concat();
+        let commands = with_merges(&store, &exec);
         let outcome = requests::apply(&mut writer, commands, MemoryLimit::NONE);
         assert_eq!(outcome == Outcome::Nil, is_changed, "{value:?}");
     }
@@ -244,7 +266,7 @@ fn a_logged_eventual_dbsize_counts_the_overlay_and_the_writes_before_it() {
     let store = writer.store();
     store.overlays().put(&[write(b"a", Some(b"1"), 1), write(b"b", Some(b"1"), 1)]);
     let size = || Command::from(InDatabase::eventual_size(Database::ZERO));
-    assert!(store.overlays().undrained(&size().to_vec()).0.is_empty());
+    assert!(store.overlays().undrained(&size().to_vec()).is_empty());
     let flush = Command::FlushAll(FlushAll::default());
     let commands = [size(), set(b"a", b""), size(), set(b"c", b""), size(), flush, size()];
     let entry = entry(&writer, &commands);

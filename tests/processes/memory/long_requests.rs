@@ -147,6 +147,36 @@ fn the_longest_value_that_a_group_accepts_can_be_changed_at_once() {
     }
 }
 
+/// The debug program ends if a connection copies the value without a reservation.
+#[test]
+fn short_commands_on_a_long_eventual_value_stay_within_the_working_memory() {
+    let _shared = shared();
+    // Only the shorter value may go into the log together with a command.
+    for len in [8 * MB, 12 * MB] {
+        let mut cluster = cluster_with(3, 0, &["--consistency", "eventual"]);
+        // Without a majority the value does not drain.
+        cluster.nodes[1..].iter_mut().for_each(Node::kill);
+        let client = &mut cluster.nodes[0].resp();
+        let is_stored = || errors(client, &set(len)).is_empty().then_some(());
+        eventually("the node stamps the write", SOON, is_stored);
+        for commands in [
+            "EXPIRE key 9999",
+            "RENAME key other",
+            "BLPOP key 1",
+            "LPOP key; LPOP key",
+            "MULTI; APPEND key v; EXEC",
+            "INCR n; PERSIST key; INCR n",
+            "EVAL return(redis.call('APPEND',KEYS[1],'v')) 1 key",
+        ] {
+            let encode = |command: &str| request(&Vec::from_iter(command.split(' ')));
+            let requests = Vec::from_iter(commands.split("; ").flat_map(encode));
+            assert_ne!(errors(client, &requests), [""; 0], "{commands} needs a majority");
+        }
+        assert_eq!(ask(client, "STRLEN key").number(), Some(len as u64));
+        expect_all_released(&cluster.nodes[0]);
+    }
+}
+
 #[test]
 fn a_request_with_a_million_arguments_fits_beside_the_data() {
     let _shared = shared();

@@ -8,7 +8,7 @@
 use std::task::Waker;
 
 use nodesync_base::clock::Now;
-use nodesync_base::types::{ARGUMENT_BYTES, Consistency, REQUEST_COPIES, Shortage};
+use nodesync_base::types::{ARGUMENT_BYTES, Consistency, REQUEST_COPIES, Reserved, Shortage};
 use nodesync_commands::table::Reply;
 use nodesync_protocol::command::calls_restore;
 use nodesync_protocol::server::long_requests::RequestPermit;
@@ -50,6 +50,8 @@ pub(crate) struct LongRequest {
     admitted_len: usize,
     arrived_len: usize,
     decoding: Option<Box<DecodingWait>>,
+    /// The memory of the eventual writes that a proposal takes along, however short its request is.
+    merges: Option<Box<Reserved>>,
 }
 
 /// The wait of a complete RESTORE for the memory to decode its payload. The payload may be
@@ -128,10 +130,16 @@ impl LongRequest {
         self.permit.as_ref().map_or(0, RequestPermit::reserved_bytes)
     }
 
+    /// Keeps the reservation of a proposal's merges until the request is answered.
+    pub fn hold_merges(&mut self, reserved: Reserved) {
+        self.merges = Some(Box::new(reserved));
+    }
+
     /// Frees the working memory, because the request is answered or dropped.
     #[inline]
     pub fn release(&mut self) {
         self.permit = None;
+        self.merges = None;
     }
 }
 

@@ -163,7 +163,7 @@ impl PollWait {
         Command::decode(&mut Reader::new(batch)).ok()?.as_poll()?;
         // Only a write takes the undrained eventual writes to its keys along into the log.
         let has_undrained =
-            conn.sees_undrained(view, conn.run()) && !view.undrained(batch).0.is_empty();
+            conn.sees_undrained(view, conn.run()) && !view.undrained(batch).is_empty();
         let wait = || Box::new(PollWait { batch: batch.clone(), probe: Probe::new(false, true) });
         (!has_undrained).then(wait)
     }

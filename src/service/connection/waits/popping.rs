@@ -178,6 +178,8 @@ impl PopWait {
             }
             return conn.done(view);
         }
+        // A pop that goes on waiting must not keep the memory of its merges.
+        conn.long.release();
         let has_popped = matches!(answer, ClientAnswer::Outcomes(..));
         let popped = match answer {
             ClientAnswer::Outcomes(mut outcomes, _) => outcomes.pop().unwrap_or(Outcome::Nil),

@@ -214,23 +214,24 @@ pub(crate) fn count_out_of_memory(view: &impl NodeView, outcomes: &[Outcome]) {
 /// # Errors
 /// The request cannot be made now, and is certainly not done.
 pub(super) fn with_undrained(
-    conn: &Connection,
+    conn: &mut Connection,
     view: &impl NodeView,
     commands: Bytes,
 ) -> Result<Bytes, Unserved> {
-    let (mut undrained, newest) = view.undrained(&commands);
-    if undrained.is_empty() {
+    let merges = view.undrained(&commands);
+    if merges.is_empty() {
         return Ok(commands);
     }
-    view.admit_merges(newest, undrained.len())?;
+    let len = merges.encoded_len();
+    view.admit_merges(merges.newest(), len)?;
     // A request on the wire has a maximum length. Once the writes have drained, nothing
     // precedes the commands, so trying again helps.
-    if undrained.len() + commands.len() > conn.limits().request_bytes_max {
+    if len + commands.len() > conn.limits().request_bytes_max {
         return Err(Rejected::Busy.into());
     }
-    undrained.reserve_exact(commands.len());
-    undrained.extend_from_slice(&commands);
-    Ok(undrained.into())
+    let (commands, reserved) = merges.encode_before(&commands, &conn.limits().working_memory)?;
+    conn.long.hold_merges(reserved);
+    Ok(commands)
 }
 
 /// Begins the wait of a run of eventual writes.
