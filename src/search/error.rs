@@ -29,7 +29,7 @@ impl Error {
 /// Why an index answers no query at one node. Other nodes may have a sound copy of it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum IndexFailure {
-    /// The node has discarded its copy for this reason, and builds a new one at its next start.
+    /// The node has discarded its copy for this reason. It builds a new one by its next start.
     Discarded(String),
     /// The node has discarded its copy, because its documents would not fit into the memory. It
     /// builds a new one once they may.

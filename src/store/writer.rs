@@ -200,6 +200,14 @@ impl Writer {
         self.changes.indexes.end_snapshot(&self.store, self.applied.index, &self.accounting);
     }
 
+    /// Begins a new build of each index that has failed for lack of memory, and may fit now. Call
+    /// it at each heartbeat while an index [awaits](crate::Indexes::awaits_rebuild) that.
+    pub fn retry_indexes(&self) {
+        if !self.is_torn() {
+            self.store.retry_indexes();
+        }
+    }
+
     /// True if it keeps an index of search.
     #[inline]
     pub fn has_indexes(&self) -> bool {

@@ -68,7 +68,8 @@ pub enum ApplyJob {
     TakeSnapshot(BackupId),
     /// Have this group's snapshot for that backup written, and watch the memory meanwhile.
     WriteSnapshot(Box<BackupSnapshot>),
-    /// Take a step of tiering (moving values between memory and disk), as after any other job.
+    /// Build failed indexes again, and take a step of tiering (moving values between memory and
+    /// disk), as after any other job.
     Tend,
     /// Continue the cycle of defragmentation that has begun.
     Defragment,

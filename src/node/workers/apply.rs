@@ -189,8 +189,12 @@ impl<'a> Applier<'a> {
         }
     }
 
-    /// Takes a step of tiering. True if there is further work.
+    /// Builds failed indexes again, and takes a step of tiering. True if there is further work.
     fn tend(&mut self) -> bool {
+        if self.shared.store.indexes().awaits_rebuild() && !self.failed {
+            self.writer.retry_indexes();
+            indexer::note_backlogs(self.shared);
+        }
         !self.failed && self.residency.tend(&mut self.writer, &mut self.snapshots)
     }
 

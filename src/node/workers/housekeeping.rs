@@ -104,6 +104,10 @@ impl<'a> Housekeeper<'a> {
         let free = measure_memory(shared);
         tend_memory(shared, free);
         shared.core.send_hints();
+        // Even an idle node moves values between memory and disk, and rebuilds a failed index.
+        if shared.store.has_cold() || shared.store.indexes().awaits_rebuild() {
+            shared.core.send_to_apply(ApplyJob::Tend);
+        }
         tend_tiering(shared);
         let worked = shared.store.counters.take_work();
         if worked > 0 {
@@ -225,13 +229,11 @@ fn tend_memory_each_second(shared: &Shared, system_bytes: &mut u64) {
     shared.store.memory.note_stalled_memory();
 }
 
-/// Lets even an idle node move values between memory and disk, and keeps the process near its
-/// `maxmemory`.
+/// Keeps the process of a node with tiering near its `maxmemory`.
 fn tend_tiering(shared: &Shared) {
     if !shared.store.has_cold() {
         return;
     }
-    shared.core.send_to_apply(ApplyJob::Tend);
     // Requests and replies have limits of their own, and must not displace hot values.
     let others = (shared.clients.memory.bytes() + shared.store.working_memory().used()) as u64;
     let mark = shared.store.value_cache().process_mark();

@@ -18,7 +18,6 @@ use nodesync_raft::replica::Input;
 use nodesync_store::{Advice, PolicyInput, ResidencyPolicy, Writer};
 
 use super::running_snapshot::RunningSnapshots;
-use crate::search::indexer;
 use crate::state::queues::SnapshotWork;
 use crate::state::shared::Shared;
 
@@ -84,8 +83,6 @@ impl<'a> ResidencyDriver<'a> {
             huge_loads::sweep(input.clock);
             advice
         });
-        // The step may have begun to build a failed index again.
-        indexer::note_backlogs(self.shared);
         let is_resting = self.rests_until.is_some_and(|end| Instant::now() < end);
         if advice == Advice::Snapshot && (!is_resting || self.policy.must_wait(store)) {
             core.step([Input::SnapshotBegun]);

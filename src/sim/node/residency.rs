@@ -100,8 +100,15 @@ impl Node<'_> {
         }
     }
 
-    /// The work that a heartbeat brings: hints, the policy's steps, and the collection of garbage.
+    /// The work that a heartbeat brings: new builds of failed indexes, hints, the policy's steps,
+    /// and the collection of garbage.
     pub fn tend_at_heartbeat(&mut self) {
+        if let Some(process) = &self.machine.process
+            && process.writer.store().indexes().awaits_rebuild()
+        {
+            process.writer.retry_indexes();
+            self.threads().wake_search();
+        }
         if !self.plan.has(Feature::Tiering) {
             return;
         }

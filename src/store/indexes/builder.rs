@@ -39,6 +39,9 @@ const GRAPH_STEP_BYTES: usize = 8 << 10;
 /// No event tells that the process has more.
 const BLOCK_RETRY_TURNS: usize = 16;
 
+/// After this many failed attempts in a row to remove a document, the index is built anew.
+const REMOVAL_ATTEMPTS_MAX: usize = 16;
+
 /// An index with all changes up to the end of an entry. Later changes leave it alone.
 #[derive(Clone)]
 pub struct IndexVersion {
@@ -125,6 +128,8 @@ pub(super) struct Builder {
     is_starved: bool,
     /// A document for whose removal the latest turn has found no memory even alone.
     stuck: Option<Record>,
+    /// The number of such turns since the latest removal.
+    stuck_turns: usize,
     /// True if a query has missed a version since the latest one was complete.
     is_awaited: bool,
     /// That version. Under steady writes the next turn begins before such a query returns.
@@ -154,6 +159,7 @@ impl Builder {
             slots_to_read: 0,
             is_starved: false,
             stuck: None,
+            stuck_turns: 0,
             is_awaited: false,
             kept: None,
             cache_use: CacheUse::None,
@@ -284,6 +290,12 @@ impl Builder {
         }
         let record = self.set_aside.as_ref().map(|(record, _)| record).or(self.stuck.as_ref())?;
         Some(IndexFailure::DocumentTooLarge(Bytes::copy_from_slice(record.key())))
+    }
+
+    /// True if a removal has long found no memory. The document's own postings may hold the memory
+    /// that the removal needs, so further waiting need not help.
+    pub fn needs_rebuild(&self) -> bool {
+        self.stuck_turns >= REMOVAL_ATTEMPTS_MAX
     }
 
     /// True if documents may go in, given this much memory for each.
@@ -581,6 +593,9 @@ impl Builder {
         self.is_starved = Arc::make_mut(&mut self.index).remove(record.key(), budget).is_err();
         if matches!(budget.refusal(), Some(MemoryRefusal::NoBlock | MemoryRefusal::TooLarge(_))) {
             self.stuck = Some(record.clone());
+            self.stuck_turns += 1;
+        } else if !self.is_starved {
+            self.stuck_turns = 0;
         }
         !self.is_starved
     }

@@ -19,6 +19,9 @@ pub(super) struct RetryMarks {
 }
 
 impl RetryMarks {
+    /// The marks of an index that has fitted, and that is built again with any margin.
+    pub const DUE: RetryMarks = RetryMarks { at_failure: i128::MIN / 2, least: 0 };
+
     /// The marks of a build that has failed with this margin.
     pub fn new(margin: Option<i128>) -> RetryMarks {
         let margin = margin.unwrap_or_default();
@@ -47,5 +50,6 @@ mod tests {
         assert_eq!(dues(&[100, -1_000, 0, 101]), [false, false, false, true]);
         assert_eq!(dues(&[-9_000, -7_400, -7_399]), [false, false, true]);
         assert!(RetryMarks::new(Some(0)).is_due(None, 0));
+        assert!({ RetryMarks::DUE }.is_due(Some(-9_000), 6_400));
     }
 }

@@ -30,6 +30,8 @@ use crate::Store;
 
 const PANICKED: &str = "a bug has stopped its indexing; restart the node, or create the index anew";
 
+const UNREMOVABLE: &str = "there is no memory to remove a document from it; it is being built anew";
+
 /// A build below the least reserve divided by this never fails, since that would free little.
 const SMALL_BUILD_PARTS: u64 = 16;
 
@@ -379,6 +381,11 @@ impl DerivedIndex {
             // The next turn releases its documents.
             return true;
         }
+        if builder.needs_rebuild() {
+            self.discard(builder, IndexFailure::Discarded(UNREMOVABLE.into()));
+            self.request_rebuild(store, RetryMarks::DUE);
+            return true;
+        }
         self.publish(builder, has_reload || !may_grow);
         has_news || has_work && may_grow && !builder.is_starved()
     }
@@ -396,7 +403,11 @@ impl DerivedIndex {
         self.discard(builder, IndexFailure::DocumentsDoNotFit);
         // Deletions during the build are news to it, so they count toward the next one.
         let margin = self.margin(store, self.build_data_bytes.load(Ordering::Relaxed));
-        *self.retry.lock() = Some(RetryMarks::new(margin));
+        self.request_rebuild(store, RetryMarks::new(margin));
+    }
+
+    fn request_rebuild(&self, store: &Store, marks: RetryMarks) {
+        *self.retry.lock() = Some(marks);
         store.indexes.has_unfit.store(true, Ordering::Release);
     }
 
@@ -614,6 +625,12 @@ impl Indexes {
     /// do, these wait for memory.
     pub fn has_work_left(&self) -> bool {
         self.backlogs.lock().active().any(|(index, _)| index.is_behind.load(Ordering::Relaxed))
+    }
+
+    /// False only if no index has failed for lack of memory.
+    #[inline]
+    pub fn awaits_rebuild(&self) -> bool {
+        self.has_unfit.load(Ordering::Relaxed)
     }
 
     /// The name of each failed index, with the reason.

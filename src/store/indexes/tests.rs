@@ -374,6 +374,26 @@ fn an_oversized_document_fails_its_index_until_there_is_more_memory() {
 }
 
 #[test]
+fn an_index_that_cannot_remove_a_document_is_built_anew() {
+    for request in ["DEL doc:large", "HSET doc:large g short"] {
+        let mut writer = writer_with_little_memory();
+        let store = writer.store();
+        run(&mut writer, &format!("{};{}", tagging("large", 7_000), tagging("small", 9)));
+        catch_up(&store, store.applied(), 9).unwrap();
+        store.working_memory().set_spare(0);
+        run(&mut writer, request);
+        let failure = IndexFailure::DocumentTooLarge("doc:large".into());
+        assert_eq!(catch_up(&store, store.applied(), 9).err(), Some(Lag::Failed(failure)));
+        let version = (0..99).find_map(|_| {
+            writer.retry_indexes();
+            catch_up(&store, store.applied(), 9).ok()
+        });
+        assert_eq!(by_key(version.expect(request).index.records()), scan(&store));
+        assert_eq!(store.indexes().failures(), []);
+    }
+}
+
+#[test]
 fn a_lack_of_memory_delays_a_version_and_never_changes_it() {
     let mut writer = writer_with_little_memory();
     let mut rng = Rng::new(3);

@@ -94,7 +94,6 @@ impl ResidencyPolicy {
         writer.promote_documents();
         let Some(mode) = mode_of(writer) else { return Advice::Rest };
         self.follow_settings(&store, mode);
-        store.retry_indexes();
         // The documents of a failed index count as stuck, and a full node applies no entry that
         // would start a lap. Its large hashes need a new snapshot too, however old they are.
         if store.indexes().documents.take_release() {

@@ -617,6 +617,30 @@ fn a_large_index_of_two_groups_is_read_and_dropped_in_pages() {
 
 #[test]
 #[ignore = "long: .ci/release"]
+fn a_full_node_builds_an_index_anew_if_it_cannot_remove_a_deleted_document() {
+    let _shared = shared();
+    let cluster = one_group();
+    let node = &cluster.nodes[0];
+    let client = &mut patient_client(node);
+    expect(client, "FT.CREATE docs SCHEMA t TEXT NOSTEM", "+OK");
+    let words = Vec::from_iter((1_000_000..1_170_000).map(|word| word.to_string())).join(" ");
+    write(client, &["HSET", "long", "t", &format!("both {words}")]);
+    write(client, &["HSET", "short", "t", "both"]);
+    let answers = |client: &mut Resp| ask(client, "FT.SEARCH docs 7").error().is_none();
+    eventually("the index is built", 4 * SOON, || answers(client).then_some(()));
+    // The allocator rounds these values up by a quarter, so the process keeps little free memory.
+    let refusal = (0..)
+        .map(|key| ask(client, &format!("SETRANGE {key} 8200 x")))
+        .find(|reply| reply.error().is_some());
+    assert_error(&refusal.unwrap(), &["OOM"]);
+    write(client, &["DEL", "long"]);
+    eventually("the index answers", 4 * SOON, || answers(client).then_some(()));
+    assert_eq!(found(client, "both"), ["short"]);
+    assert!(node.log().contains("it is being built anew"), "the removal has found memory");
+}
+
+#[test]
+#[ignore = "long: .ci/release"]
 fn a_full_node_survives_queries_beside_new_indexes_and_long_texts() {
     let _shared = shared();
     let mut cluster = Cluster::new(1, &["--request-timeout", "10000"]);
