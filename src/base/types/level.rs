@@ -50,6 +50,7 @@
 //! | | memory quotas of databases |
 //! | | followers report the index that they have applied; empty polls stay out of the log |
 //! | | the work of XREADGROUP CLAIM counts only the pending entries that it meets |
+//! | | a long eventual write has more time to reach its stamper |
 //! | | a forwarded script returns the states of its keys, for NOLOOP |
 //! | | a forwarded script returns the undeclared keys that it has read |
 //! | | popped elements go back into a full database; the keys of frozen slots do not expire |
@@ -503,6 +504,9 @@ rules! {
 
     /// The work of XREADGROUP CLAIM counts the pending entries that it meets, not all of its group.
     counts_met_pending: Level(11),
+
+    /// A node waits for the transfer of a long eventual write before it asks another stamper.
+    awaits_long_stamps: Level(11),
 }
 
 impl Rules {

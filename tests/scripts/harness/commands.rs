@@ -18,7 +18,7 @@
 //! | `persist 1 [count]` | completes disk jobs of node 1, all or the oldest ones |
 //! | `stall 1`, `unstall 1` | node 1's disk jobs wait for `persist`, or do no longer |
 //! | `propose 1 x=1 …`, `read 1 x` | node 1's clients set x, and read it |
-//! | `propose 1 x=1 repeat=900` | sets x to 900 copies of this value |
+//! | `propose 1 x=1 repeat=900` | sets x to 900 copies of this value; `stamp` repeats too |
 //! | `member 1 demote 2` | node 1 proposes that; also `end-standby`, `maintain` and `resume` |
 //! | `own-change 1` | node 1 proposes the change of members that it makes by itself, if any |
 //! | `cancel 1 2` | node 1's client cancels its request n1#2 |

@@ -25,9 +25,10 @@ impl Cluster {
         let id = id.ok_or("a node is missing")?;
         match name {
             "stamp" => {
+                let times = args.key("repeat", 1)?;
                 let mut writes = Vec::new();
                 while let Some((key, value)) = args.0.next_key() {
-                    writes.push(write(key, Some(value)));
+                    writes.push(write(key, Some(&value.repeat(times))));
                 }
                 while let Some(key) = args.0.next_pos() {
                     writes.push(write(key, None));

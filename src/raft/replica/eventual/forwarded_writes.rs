@@ -2,17 +2,28 @@
 //! and the decisions on the others, because a request may be sent again.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use nodesync_base::types::{NodeId, Rejected, RequestId, Version, Writes};
 
+/// The slowest link over which a long request still arrives in time.
+const LINK_BYTES_PER_SECOND_MIN: usize = 4 << 20;
+
 /// The first version of a stamped request, or the reason for refusing it.
 pub type Decision = Result<Version, Rejected>;
+
+/// The time that a request of this size may travel before it begins to age. Its sender and its
+/// stamper must agree on this time.
+pub fn transfer_time(bytes: usize) -> Duration {
+    Duration::from_secs((bytes / LINK_BYTES_PER_SECOND_MIN) as u64)
+}
 
 /// A forwarded request that waits for space.
 #[derive(Debug)]
 struct ForwardedRequest {
     writes: Writes,
-    /// The moment at which it was last sent, by its sender's wall clock, in microseconds.
+    /// The moment at which it was last sent, by its sender's wall clock, in microseconds. That of a
+    /// long request includes its [`transfer_time`].
     sent: u64,
 }
 

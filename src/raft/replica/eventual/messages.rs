@@ -4,7 +4,8 @@ use nodesync_base::clock::Now;
 use nodesync_base::types::{NodeId, Rejected, RequestId, Version, Writes};
 
 use super::Eventual;
-use super::forwarded_writes::Decision;
+use super::forwarded_writes::{Decision, transfer_time};
+use super::outbox::size_of;
 use crate::replica::peers::Peers;
 use crate::replica::raft::Raft;
 use crate::replica::{Effects, Envelope, Message};
@@ -49,6 +50,11 @@ impl Eventual {
                 };
                 let mut decisions = Vec::new();
                 for (id, writes) in requests.into_iter().filter(|(id, _)| id.node == from) {
+                    // Without this time, a value that takes over a second to travel would be too
+                    // old at each attempt. An older sender does not wait for it.
+                    let is_awaited = raft.level().rules().awaits_long_stamps;
+                    let transfer = transfer_time(if is_awaited { size_of(&writes) } else { 0 });
+                    let sent = sent.saturating_add(transfer.as_micros() as u64);
                     let decided = self.queue_forwarded(id, writes, sent, floor, refusal);
                     decisions.extend(decided.map(|decision| (id, decision)));
                 }

@@ -11,6 +11,7 @@ use std::time::Duration;
 use nodesync_base::clock::Now;
 use nodesync_base::types::{NodeId, Write};
 
+use super::forwarded_writes::transfer_time;
 use crate::replica::requests::pending::Cancelled;
 
 /// One unstamped request.
@@ -53,7 +54,7 @@ impl StampRequest {
             // The same node recognizes the request, so sending it again is safe.
             Some((last, _)) if last == node => self.may_be_lost,
             // Another node stamped or forgot it by now: it would find the request too old.
-            Some((_, at)) => now.since(at) > timeout,
+            Some((_, at)) => now.since(at) > timeout + transfer_time(self.bytes),
         }
     }
 }
@@ -291,6 +292,17 @@ mod tests {
         requests.node_gone(TWO);
         assert_eq!(sent(&mut requests, 151, ONE), [1, 2]);
         assert!(requests.remove(1).is_some_and(|request| !request.is_refusal_certain()));
+    }
+
+    #[test]
+    fn a_long_request_stays_with_its_node_for_the_time_of_its_transfer_too() {
+        let mut requests = StampRequests::new(TIMEOUT);
+        requests.insert(1, Vec::new(), 8 << 20);
+        assert_eq!(sent(&mut requests, 0, ONE), [1]);
+        again(&mut requests, 2_000_100, 1, TWO);
+        assert_eq!(sent(&mut requests, 2_000_100, TWO), [0; 0]);
+        again(&mut requests, 2_000_101, 1, TWO);
+        assert_eq!(sent(&mut requests, 2_000_101, TWO), [1]);
     }
 
     #[test]
