@@ -161,30 +161,32 @@ const LONG_HEAD: HttpError = HttpError {
 
 #[cfg(test)]
 mod tests {
-    use std::net::{Shutdown, TcpListener};
+    use std::net::TcpListener;
 
     use super::*;
     use crate::tests::time::in_time;
 
-    /// The result for these bytes, each of which comes a moment after the one before.
-    fn arrival(bytes: &'static [u8]) -> NextRequest {
+    /// The result if these bytes have come, and those of `dripping` come one by one without end.
+    fn arrival(received: &'static [u8], dripping: &'static [u8]) -> NextRequest {
         in_time("a dripping request ends", move || {
             let listener = TcpListener::bind("127.0.0.1:0").unwrap();
             let far = TcpStream::connect(listener.local_addr().unwrap()).unwrap();
             let near = listener.accept().unwrap().0;
             let drip = std::thread::spawn(move || {
-                for byte in bytes {
-                    let _ = (&far).write(&[*byte]);
+                for byte in dripping.iter().cycle() {
+                    if (&far).write(&[*byte]).is_err() {
+                        break;
+                    }
                     std::thread::sleep(Duration::from_millis(20));
                 }
                 far
             });
             let (timed, mut no_tls) = (DeadlineSocket::new(&near), None);
             let mut wire = Wire::new(&timed, &mut no_tls);
-            let mut requests =
-                HttpRequests { head_max: Duration::from_millis(200), ..HttpRequests::default() };
+            let (received, head_max) = (received.to_vec(), Duration::from_millis(200));
+            let mut requests = HttpRequests { received, head_max, ..HttpRequests::default() };
             let arrival = requests.next(&mut wire).unwrap();
-            near.shutdown(Shutdown::Both).unwrap();
+            drop(near);
             drip.join().unwrap();
             arrival
         })
@@ -192,9 +194,9 @@ mod tests {
 
     #[test]
     fn a_head_that_drips_ends_at_one_deadline() {
-        const DRIPPING: &[u8] = b"GET / HTTP/1.1\r\nHost: node\r\nA: 1\r\nB: 2\r\nC: 3\r\n\r\n";
-        assert!(matches!(arrival(DRIPPING), NextRequest::Bad(refusal) if refusal == LATE));
-        assert!(matches!(arrival(b""), NextRequest::End));
+        let dripped = arrival(b"GET / HTTP/1.1\r\nHost: ", b"node");
+        assert!(matches!(dripped, NextRequest::Bad(refusal) if refusal == LATE));
+        assert!(matches!(arrival(b"", b""), NextRequest::End));
     }
 
     #[test]
