@@ -39,7 +39,7 @@ const GRAPH_STEP_BYTES: usize = 8 << 10;
 /// No event tells that the process has more.
 const BLOCK_RETRY_TURNS: usize = 16;
 
-/// After this many failed attempts in a row to remove a document, the index is built anew.
+/// After this many failed attempts to remove a document, the index is built anew.
 const REMOVAL_ATTEMPTS_MAX: usize = 16;
 
 /// An index with all changes up to the end of an entry. Later changes leave it alone.
@@ -128,7 +128,7 @@ pub(super) struct Builder {
     is_starved: bool,
     /// A document for whose removal the latest turn has found no memory even alone.
     stuck: Option<Record>,
-    /// The number of such turns since the latest removal.
+    /// The number of such turns since the index was last complete.
     stuck_turns: usize,
     /// True if a query has missed a version since the latest one was complete.
     is_awaited: bool,
@@ -594,8 +594,6 @@ impl Builder {
         if matches!(budget.refusal(), Some(MemoryRefusal::NoBlock | MemoryRefusal::TooLarge(_))) {
             self.stuck = Some(record.clone());
             self.stuck_turns += 1;
-        } else if !self.is_starved {
-            self.stuck_turns = 0;
         }
         !self.is_starved
     }
@@ -604,6 +602,7 @@ impl Builder {
         (self.leaving, self.reading, self.unread) = Default::default();
         self.slots_to_read = 0;
         self.surveyed_bytes = 0;
+        self.stuck_turns = 0;
         self.cache_use = CacheUse::None;
         self.kept = mem::take(&mut self.is_awaited).then(|| self.current());
     }

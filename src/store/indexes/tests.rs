@@ -394,6 +394,26 @@ fn an_index_that_cannot_remove_a_document_is_built_anew() {
 }
 
 #[test]
+fn other_deletions_do_not_put_off_that_build() {
+    let mut writer = writer_with_little_memory();
+    let store = writer.store();
+    run(&mut writer, &tagging("large", 7_000));
+    (0..40).for_each(|key| _ = run(&mut writer, &tagging(&key.to_string(), 1)));
+    catch_up(&store, store.applied(), 9).unwrap();
+    store.working_memory().set_spare(0);
+    // An index that may not grow takes each new deletion before the one that is stuck.
+    store.indexes().lower_reserve(0);
+    store.memory.set_max(1);
+    assert!(!store.indexes_may_grow());
+    run(&mut writer, "DEL doc:large");
+    for key in 0..40 {
+        store.work_on_indexes();
+        run(&mut writer, &format!("DEL doc:{key}"));
+    }
+    assert!(store.indexes().awaits_rebuild(), "{:?}", store.indexes().failures());
+}
+
+#[test]
 fn a_lack_of_memory_delays_a_version_and_never_changes_it() {
     let mut writer = writer_with_little_memory();
     let mut rng = Rng::new(3);
