@@ -191,11 +191,14 @@ impl<'a> Applier<'a> {
 
     /// Builds failed indexes again, and takes a step of tiering. True if there is further work.
     fn tend(&mut self) -> bool {
-        if self.shared.store.indexes().awaits_rebuild() && !self.failed {
+        if self.failed {
+            return false;
+        }
+        if self.shared.store.indexes().awaits_rebuild() {
             self.writer.retry_indexes();
             indexer::note_backlogs(self.shared);
         }
-        !self.failed && self.residency.tend(&mut self.writer, &mut self.snapshots)
+        self.residency.tend(&mut self.writer, &mut self.snapshots)
     }
 
     /// Takes the turns of a running cycle of defragmentation, until a job waits.

@@ -48,11 +48,11 @@ impl Eventual {
                 } else {
                     self.check_sender(now, from, sent, seen, effects)
                 };
+                // Without its transfer time, a value that takes over a second to travel would be
+                // too old at each attempt. An older sender does not wait for that time.
+                let is_awaited = raft.level().rules().awaits_long_stamps;
                 let mut decisions = Vec::new();
                 for (id, writes) in requests.into_iter().filter(|(id, _)| id.node == from) {
-                    // Without this time, a value that takes over a second to travel would be too
-                    // old at each attempt. An older sender does not wait for it.
-                    let is_awaited = raft.level().rules().awaits_long_stamps;
                     let transfer = transfer_time(if is_awaited { size_of(&writes) } else { 0 });
                     let sent = sent.saturating_add(transfer.as_micros() as u64);
                     let decided = self.queue_forwarded(id, writes, sent, floor, refusal);

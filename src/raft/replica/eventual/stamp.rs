@@ -19,7 +19,8 @@ use crate::replica::{Effects, Envelope, Event, Message};
 /// The bytes of requests in one message to the stamper.
 pub const REQUEST_BYTES_MAX: usize = 1 << 20;
 
-/// The age, by wall clocks, beyond which a forwarded request is not stamped any more.
+/// The age, by wall clocks, beyond which a forwarded request is not stamped any more. A long
+/// request begins to age after its [transfer time](super::forwarded_writes::transfer_time).
 pub(super) const VALID: Duration = Duration::from_secs(1);
 
 /// The multiple of the backlog bound beyond which a node forwards nothing. The stamper has space,
