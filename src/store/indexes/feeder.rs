@@ -236,7 +236,7 @@ impl Store {
     /// the writer's thread may call it, between two entries.
     pub(crate) fn retry_indexes(&self) {
         let has_unfit = &self.indexes.has_unfit;
-        // Pairs with the release in `request_rebuild`, which has set the marks before.
+        // Pairs with the release in `request_rebuild`, which has set the condition before.
         if !has_unfit.load(Ordering::Relaxed) || !has_unfit.swap(false, Ordering::Acquire) {
             return;
         }

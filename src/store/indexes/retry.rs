@@ -11,29 +11,29 @@ const GAIN_PART: u64 = 64;
 /// documents were deleted. A small part would repeat the build at each swing of the data.
 const RECOVERY_PART: u64 = 4;
 
-/// The margins with which a failed index compares the present one.
+/// What the next build of a failed index waits for.
 #[derive(Debug)]
-pub(super) struct RetryMarks {
-    at_failure: i128,
-    least: i128,
+pub(super) enum RetryCondition {
+    /// The index has fitted, so it is built again at once.
+    AnyMargin,
+    /// The present margin is compared with that of the failed build, and with the least one since.
+    GrownMargin { at_failure: i128, least: i128 },
 }
 
-impl RetryMarks {
-    /// The marks of an index that has fitted, and that is built again with any margin.
-    pub const DUE: RetryMarks = RetryMarks { at_failure: i128::MIN / 2, least: 0 };
-
-    /// The marks of a build that has failed with this margin.
-    pub fn new(margin: Option<i128>) -> RetryMarks {
+impl RetryCondition {
+    /// The condition after a build that has failed with this margin.
+    pub fn after_failure(margin: Option<i128>) -> RetryCondition {
         let margin = margin.unwrap_or_default();
-        RetryMarks { at_failure: margin, least: margin }
+        RetryCondition::GrownMargin { at_failure: margin, least: margin }
     }
 
     /// Takes in the present margin, which is `None` without a limit. True if a build should begin.
     pub fn is_due(&mut self, margin: Option<i128>, memory_max: u64) -> bool {
+        let RetryCondition::GrownMargin { at_failure, least } = self else { return true };
         let Some(margin) = margin else { return true };
-        self.least = self.least.min(margin);
-        margin - self.at_failure > (memory_max / GAIN_PART).into()
-            || margin - self.least > (memory_max / RECOVERY_PART).into()
+        *least = margin.min(*least);
+        margin - *at_failure > (memory_max / GAIN_PART).into()
+            || margin - *least > (memory_max / RECOVERY_PART).into()
     }
 }
 
@@ -44,12 +44,12 @@ mod tests {
     #[test]
     fn a_build_follows_a_net_gain_or_a_large_recovery_and_no_small_swing() {
         let dues = |margins: &[i128]| {
-            let mut marks = RetryMarks::new(Some(0));
-            Vec::from_iter(margins.iter().map(|it| marks.is_due(Some(*it), 6_400)))
+            let mut condition = RetryCondition::after_failure(Some(0));
+            Vec::from_iter(margins.iter().map(|it| condition.is_due(Some(*it), 6_400)))
         };
         assert_eq!(dues(&[100, -1_000, 0, 101]), [false, false, false, true]);
         assert_eq!(dues(&[-9_000, -7_400, -7_399]), [false, false, true]);
-        assert!(RetryMarks::new(Some(0)).is_due(None, 0));
-        assert!({ RetryMarks::DUE }.is_due(Some(-9_000), 6_400));
+        assert!(RetryCondition::after_failure(Some(0)).is_due(None, 0));
+        assert!(RetryCondition::AnyMargin.is_due(Some(-9_000), 6_400));
     }
 }

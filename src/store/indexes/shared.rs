@@ -25,7 +25,7 @@ use super::cache::{CacheFiles, CacheStats, IndexCache};
 use super::documents::ResidentDocuments;
 use super::growth::GrowthRate;
 use super::labels::SharedLabels;
-use super::retry::RetryMarks;
+use super::retry::RetryCondition;
 use crate::Store;
 
 const PANICKED: &str = "a bug has stopped its indexing; restart the node, or create the index anew";
@@ -159,7 +159,7 @@ pub struct DerivedIndex {
     /// True once the writer waits for the end of its versions.
     pub(super) is_abandoned: AtomicBool,
     /// Set once it has failed for lack of memory. No other lock is taken under this one.
-    pub(super) retry: Mutex<Option<RetryMarks>>,
+    pub(super) retry: Mutex<Option<RetryCondition>>,
     /// The id of its file in the cache.
     pub(super) file_id: u64,
     /// The memory of the records that this memory stems from.
@@ -383,7 +383,7 @@ impl DerivedIndex {
         }
         if builder.needs_rebuild() {
             self.discard(builder, IndexFailure::Discarded(UNREMOVABLE.into()));
-            self.request_rebuild(store, RetryMarks::DUE);
+            self.request_rebuild(store, RetryCondition::AnyMargin);
             return true;
         }
         self.publish(builder, has_reload || !may_grow);
@@ -403,11 +403,11 @@ impl DerivedIndex {
         self.discard(builder, IndexFailure::DocumentsDoNotFit);
         // Deletions during the build are news to it, so they count toward the next one.
         let margin = self.margin(store, self.build_data_bytes.load(Ordering::Relaxed));
-        self.request_rebuild(store, RetryMarks::new(margin));
+        self.request_rebuild(store, RetryCondition::after_failure(margin));
     }
 
-    fn request_rebuild(&self, store: &Store, marks: RetryMarks) {
-        *self.retry.lock() = Some(marks);
+    fn request_rebuild(&self, store: &Store, condition: RetryCondition) {
+        *self.retry.lock() = Some(condition);
         store.indexes.has_unfit.store(true, Ordering::Release);
     }
 
