@@ -327,7 +327,7 @@ fn an_eventual_write_leaves_only_after_the_bound_on_its_version_is_durable() {
     let effects = &mut Effects::default();
     let mut eventual = Eventual::new(NOW, &settings(), &[], Version(0), Stamp::default(), 1);
     let writes = [Write::new(Version(0), b"key", None)];
-    eventual.stamp_forwarded(NOW, proposal(THREE, 1).id, &writes, None, effects).unwrap();
+    eventual.stamp_forwarded(NOW, proposal(THREE, 1).id, writes.into(), None, effects).unwrap();
     eventual.schedule_outbox(NOW, &raft, &peers, effects);
     assert!(eventual.pull_spread(NOW, TWO, &raft).is_none());
     eventual.persisted(NOW, raft.durability().next_job(), &raft, &peers, effects);

@@ -113,7 +113,7 @@ impl Replica {
             && self.can_answer(eventual::size_of(&writes))
         {
             let refusal = self.stamp_refusal(&writes, effects);
-            let decision = self.eventual.stamp_forwarded(now, id, &writes, refusal, effects);
+            let decision = self.eventual.stamp_forwarded(now, id, writes, refusal, effects);
             if decision.is_ok() {
                 self.eventual.schedule_outbox(now, &self.raft, &self.peers, effects);
             }

@@ -6,6 +6,7 @@ use std::time::Duration;
 use nodesync_base::clock::Now;
 use nodesync_base::types::{LoggedWrites, NodeId, Payload, Version, Write, Writes};
 
+use super::forwarded_writes::transfer_time;
 use super::stamp::stamper;
 use super::{Eventual, LongestHeld, newest, outbox};
 use crate::replica::peers::Peers;
@@ -224,7 +225,9 @@ impl Eventual {
                 timeout *= 1 << watched.doublings;
                 next.doublings = SPREAD_DOUBLINGS_MAX.min(watched.doublings + 1);
             }
-            if now.since(watched.since) <= timeout {
+            // Each copy of a long write costs the leader twice its length, and then its log.
+            let bytes = self.outbox.writes_from(0).next().map_or(0, outbox::size);
+            if now.since(watched.since) <= timeout + transfer_time(bytes) {
                 return;
             }
             if let Some(leader) = raft.leader() {

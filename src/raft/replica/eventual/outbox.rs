@@ -301,7 +301,8 @@ pub fn size_of(writes: &[Write]) -> usize {
     writes.iter().map(size).sum()
 }
 
-fn size(write: &Write) -> usize {
+/// The space that one write takes in an outbox, in bytes.
+pub fn size(write: &Write) -> usize {
     OVERHEAD + write.key().len() + write.value().map_or(0, |value| value.len())
 }
 

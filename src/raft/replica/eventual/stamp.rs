@@ -148,18 +148,21 @@ impl Eventual {
         &mut self,
         now: Now,
         id: RequestId,
-        writes: &[Write],
+        writes: Writes,
         refusal: Option<Rejected>,
         effects: &mut Effects,
     ) -> Decision {
         self.last_served = id.node;
         let decision = self.next_versions(now, writes.len(), refusal, effects);
+        self.forwarded.decide(id, decision);
         if let Ok(first) = decision {
-            let writes = stamp(writes.iter().cloned(), first);
+            // A record that is still shared would be copied to get its version.
+            let unshared = writes.to_vec();
+            drop(writes);
+            let writes = stamp(unshared, first);
             self.hold(Some(id.node), &writes);
             effects.spread.push(writes);
         }
-        self.forwarded.decide(id, decision);
         decision
     }
 

@@ -196,13 +196,14 @@ impl StampRequests {
         }
     }
 
-    /// At each heartbeat: requests sent before `since` may be lost. About `bytes_max` of those that
-    /// may go to `node` become ready again.
+    /// At each heartbeat: requests that should have arrived before `since` may be lost. About
+    /// `bytes_max` of those that may go to `node` become ready again.
     pub fn send_again(&mut self, now: Now, since: Now, node: Option<NodeId>, bytes_max: usize) {
         let mut bytes = 0;
         for (seq, request) in &mut self.requests {
             request.refused_by = None;
-            request.may_be_lost |= request.sent_to.is_some_and(|(_, at)| at < since);
+            let transfer = transfer_time(request.bytes);
+            request.may_be_lost |= request.sent_to.is_some_and(|(_, at)| at + transfer < since);
             let may_go = |node| request.may_go(now, node, self.timeout);
             if bytes < bytes_max && node.is_some_and(may_go) && self.ready.insert(*seq) {
                 bytes += request.bytes;
@@ -292,6 +293,17 @@ mod tests {
         requests.node_gone(TWO);
         assert_eq!(sent(&mut requests, 151, ONE), [1, 2]);
         assert!(requests.remove(1).is_some_and(|request| !request.is_refusal_certain()));
+    }
+
+    #[test]
+    fn a_long_request_is_not_repeated_while_it_travels() {
+        let mut requests = StampRequests::new(TIMEOUT);
+        requests.insert(1, Vec::new(), 8 << 20);
+        assert_eq!(sent(&mut requests, 0, ONE), [1]);
+        again(&mut requests, 2_000_001, 2_000_000, ONE);
+        assert_eq!(sent(&mut requests, 2_000_001, ONE), [0; 0]);
+        again(&mut requests, 2_000_002, 2_000_001, ONE);
+        assert_eq!(sent(&mut requests, 2_000_002, ONE), [1]);
     }
 
     #[test]
