@@ -1,8 +1,9 @@
 //! Lets a decoder fail when the allocator has no long block.
 //!
-//! Only a query may ask for that. An entry or a snapshot that failed to decode would count as
-//! damaged, and at one node only. A flag in the [`Reader`](super::Reader) would cost every command
-//! some instructions; this one is read only after the allocator has refused.
+//! Only a query, or a message that its peer will send again, may ask for that. A stored entry or a
+//! snapshot that failed to decode would count as damaged, and at one node only. A flag in the
+//! [`Reader`](super::Reader) would cost every command some instructions; this one is read only
+//! after the allocator has refused.
 
 use std::cell::Cell;
 
@@ -30,4 +31,18 @@ pub fn decode<T>(decoder: impl FnOnce() -> T) -> T {
 #[inline]
 pub fn reserve<T>(list: &mut Vec<T>, additional: usize) -> Result<(), Malformed> {
     if list.try_reserve(additional).is_err() && MAY_FAIL.get() { Err(NO_MEMORY) } else { Ok(()) }
+}
+
+/// The value that a decoder has tried to allocate. If that has failed, `retry` makes it, and may
+/// abort the process.
+///
+/// # Errors
+/// There is no value, within [`decode`].
+#[inline]
+pub(crate) fn or_retry<T>(value: Option<T>, retry: impl FnOnce() -> T) -> Result<T, Malformed> {
+    match value {
+        Some(value) => Ok(value),
+        None if MAY_FAIL.get() => Err(NO_MEMORY),
+        None => Ok(retry()),
+    }
 }

@@ -29,6 +29,7 @@ pub use logged::{LoggedWrite, LoggedWrites, ShortWrite};
 pub use shared::SharedBytes;
 pub use stub::COLD_LEN_MIN;
 
+use std::alloc::{Layout, handle_alloc_error};
 use std::fmt;
 use std::iter;
 use std::sync::OnceLock;
@@ -287,22 +288,38 @@ impl Record {
     ) -> Record {
         let (head, len) = (Head::flat(version, key, form), flat_len(key, value_len, deadline));
         // Zeros first: that costs no more than joining the parts in a buffer, and saves a second
-        // copy. The iterator is fast only for a long value in an optimized build.
-        let mut arc = match ZEROS.get(..len) {
+        // copy.
+        let zeros = match ZEROS.get(..len) {
             Some(zeros) => ThinArc::from_header_and_slice(head, zeros),
-            None if cfg!(debug_assertions) && len <= DEBUG_ZEROS_MAX => {
-                let zeros = allocations::uncounted(|| vec![0; len]);
-                let arc = ThinArc::from_header_and_slice(head, &zeros);
-                allocations::uncounted(|| drop(zeros));
-                arc
-            }
-            None => ThinArc::from_header_and_iter(head, iter::repeat_n(0, len)),
+            None => long_zeros(head, len).unwrap_or_else(|| abort_without(len)),
         };
-        arc.with_arc_mut(|arc| {
+        Record::of_zeros(zeros, key, deadline, fill)
+    }
+
+    /// The record of a long string. `None` if the allocator has no block for it.
+    fn try_long_string(
+        version: Version,
+        key: &[u8],
+        value: &[u8],
+        deadline: Option<UnixTime>,
+    ) -> Option<Record> {
+        let head = Head::flat(version, key, Form::of(None, deadline.is_some()));
+        let zeros = long_zeros(head, flat_len(key, value.len(), deadline))?;
+        Some(Record::of_zeros(zeros, key, deadline, |to| to.copy_from_slice(value)))
+    }
+
+    #[inline]
+    fn of_zeros(
+        mut zeros: ThinArc<Head, u8>,
+        key: &[u8],
+        deadline: Option<UnixTime>,
+        fill: impl FnOnce(&mut [u8]),
+    ) -> Record {
+        zeros.with_arc_mut(|arc| {
             let record = Arc::get_mut(arc).expect("a new record is not shared yet");
             fill(lay_out(record.slice_mut(), key, deadline));
         });
-        Record(arc)
+        Record(zeros)
     }
 
     /// True for a short record that is not shared: [`Record::reused`] can take its memory.
@@ -782,6 +799,35 @@ impl Record {
 #[inline(never)]
 fn weight_of(object: &Object) -> usize {
     object.as_ref().memory()
+}
+
+/// A head with more zeros behind it than [`ZEROS`] has. `None` if the allocator has no such block.
+fn long_zeros(head: Head, len: usize) -> Option<ThinArc<Head, u8>> {
+    // The iterator is fast only in an optimized build.
+    if cfg!(debug_assertions)
+        && len <= DEBUG_ZEROS_MAX
+        && let Some(zeros) = allocations::uncounted(|| try_zeros(len))
+    {
+        let arc = ThinArc::try_from_header_and_slice(head, &zeros);
+        allocations::uncounted(|| drop(zeros));
+        return arc.ok();
+    }
+    ThinArc::try_from_header_and_iter(head, iter::repeat_n(0, len)).ok()
+}
+
+fn try_zeros(len: usize) -> Option<Vec<u8>> {
+    let mut zeros = Vec::new();
+    zeros.try_reserve_exact(len).ok()?;
+    while zeros.len() < len {
+        zeros.extend_from_slice(&ZEROS[..ZEROS.len().min(len - zeros.len())]);
+    }
+    Some(zeros)
+}
+
+/// Ends the process like any allocation of this length that fails.
+#[cold]
+fn abort_without(len: usize) -> ! {
+    handle_alloc_error(Layout::array::<u8>(len).expect("limits keep records far below 2^63"))
 }
 
 /// The number of bytes behind the head of a flat record.

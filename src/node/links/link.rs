@@ -231,7 +231,7 @@ impl PeerLink {
         let has_more = self.gather_pulled(output, bytes_max, pull);
         // Pub/sub messages come last and in small parts, so that Raft's next messages go before the
         // next part.
-        if self.relays.put_part(&mut output.out) {
+        if self.relays.put_part(output) {
             self.wanted.store(true, Ordering::Release);
             return true;
         }

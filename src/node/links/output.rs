@@ -12,10 +12,10 @@ use std::time::{Duration, Instant};
 
 use bytes::{Buf, Bytes};
 use nodesync_base::platform::sockets::{send_slices_without_waiting, send_without_waiting};
-use nodesync_base::types::SnapshotMeta;
+use nodesync_base::types::{Relayed, SnapshotMeta};
 use nodesync_client::tls::Tls;
 use nodesync_raft::replica::{Pull, StoredAppend};
-use nodesync_raft::wire::LongMessage;
+use nodesync_raft::wire::{LongMessage, encode_relayed};
 
 use crate::process::files::OutgoingSnapshot;
 
@@ -29,6 +29,13 @@ const PIECES_BYTES: usize = 240 << 10;
 /// The most parts of one vectored write.
 const PARTS_MAX: usize = 128;
 
+/// The queue that a long message comes from. The later messages of that queue must wait for it.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Source {
+    Replica,
+    Publications,
+}
+
 /// The socket of a link, and its unsent bytes. The holder of its lock has the right to write.
 #[derive(Default)]
 pub struct LinkOutput {
@@ -40,8 +47,9 @@ pub struct LinkOutput {
     parts: VecDeque<Bytes>,
     /// Encrypted TLS records that are not written yet. They come before the other bytes.
     sealed: Vec<u8>,
-    /// The part of a long message that has not been put into `out` yet.
-    pub long: Option<LongMessage>,
+    /// The parts of long messages that have not been put into `out` yet, one of each source at
+    /// most. Their pieces must not mix, so they take turns.
+    long: VecDeque<(Source, LongMessage)>,
     /// The next append, whose entries the link's thread must read from the disk.
     pub stored: Option<Box<StoredAppend>>,
     /// The snapshot to be sent next.
@@ -68,7 +76,16 @@ impl LinkOutput {
 
     /// True if the latest message from the Raft replica is not whole in the output yet.
     pub fn has_unfinished_message(&self) -> bool {
-        self.long.is_some() || self.stored.is_some()
+        self.has_long(Source::Replica) || self.stored.is_some()
+    }
+
+    /// True if the latest publication is not whole in the output yet.
+    pub fn has_unfinished_publication(&self) -> bool {
+        self.has_long(Source::Publications)
+    }
+
+    fn has_long(&self, source: Source) -> bool {
+        self.long.iter().any(|(of, _)| *of == source)
     }
 
     /// True if the link's own thread must continue.
@@ -76,7 +93,8 @@ impl LinkOutput {
         !self.out.is_empty()
             || !self.parts.is_empty()
             || !self.sealed.is_empty()
-            || self.has_unfinished_message()
+            || !self.long.is_empty()
+            || self.stored.is_some()
             || self.has_snapshot()
     }
 
@@ -95,17 +113,26 @@ impl LinkOutput {
                     self.parts.append(&mut rest);
                     self.out.clear();
                 }
-                long => self.long = long,
+                Some(message) => self.long.push_back((Source::Replica, message)),
+                None => {}
             },
             Pull::Stored(append) => self.stored = Some(append),
             Pull::Snapshot(meta) => self.snapshot_wanted = Some(meta),
         }
     }
 
+    /// Adds a publication.
+    pub fn put_publication(&mut self, relayed: &Relayed) {
+        match LongMessage::of_relayed(relayed) {
+            Some(message) => self.long.push_back((Source::Publications, message)),
+            None => encode_relayed(relayed, &mut self.out),
+        }
+    }
+
     /// Appends the next pieces of a long message to the other bytes.
     pub fn put_pieces(&mut self) {
         let out = &mut self.out;
-        self.long.take_if(|long| !long.put_pieces(PIECES_BYTES, out));
+        self.long.pop_front_if(|(_, long)| !long.put_pieces(PIECES_BYTES, out));
     }
 
     /// Writes all bytes, and waits for the peer. After each time-out of the socket, `goes_on` gets

@@ -9,8 +9,10 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use nodesync_base::types::Relayed;
-use nodesync_raft::wire::{encode_hints, encode_relayed, encode_repair};
+use nodesync_raft::wire::{encode_hints, encode_repair};
 use parking_lot::Mutex;
+
+use super::output::LinkOutput;
 
 /// The most bytes of pub/sub messages that may wait. A single longer message may wait alone.
 const WAITING_BYTES_MAX: usize = 16 << 20;
@@ -75,22 +77,23 @@ impl RelayQueue {
         is_taken
     }
 
-    /// Moves the next part into `out`. True if there is more.
-    pub fn put_part(&self, out: &mut Vec<u8>) -> bool {
+    /// Moves the next part into the output. True if there is more.
+    pub fn put_part(&self, output: &mut LinkOutput) -> bool {
         let mut waiting = self.0.lock();
         let mut part = 0;
         while part < PART_BYTES
+            && !output.has_unfinished_publication()
             && let Some(relayed) = waiting.queue.pop_front()
         {
             waiting.bytes -= len(&relayed);
             part += len(&relayed);
-            encode_relayed(&relayed, out);
+            output.put_publication(&relayed);
         }
         if let Some(batch) = waiting.hints.pop_front() {
-            encode_hints(&batch, out);
+            encode_hints(&batch, &mut output.out);
         }
         if let Some(message) = waiting.repairs.pop_front() {
-            encode_repair(&message, out);
+            encode_repair(&message, &mut output.out);
         }
         !waiting.queue.is_empty() || !waiting.hints.is_empty() || !waiting.repairs.is_empty()
     }
@@ -103,7 +106,8 @@ impl RelayQueue {
 
 #[cfg(test)]
 mod tests {
-    use nodesync_base::types::{Publication, Value};
+    use nodesync_base::types::{NodeId, Publication, Value, Version, Write};
+    use nodesync_raft::replica::{Envelope, Message, Pull};
     use nodesync_raft::wire::{Frame, FrameReader};
 
     use super::*;
@@ -129,16 +133,41 @@ mod tests {
         assert!(!queue.add(&relayed(0, 1)), "there is no stream yet");
         queue.reset(true);
         (1..=5).for_each(|number| assert!(queue.add(&relayed(number, 40 << 10))));
-        let (mut out, mut parts) = (Vec::new(), Vec::new());
+        let (mut output, mut parts) = (LinkOutput::default(), Vec::new());
         loop {
-            let has_more = queue.put_part(&mut out);
-            parts.push(numbers(&out));
-            out.clear();
+            let has_more = queue.put_part(&mut output);
+            parts.push(numbers(&output.out));
+            output.out.clear();
             if !has_more {
                 break;
             }
         }
         assert_eq!(parts, [vec![1, 2], vec![3, 4], vec![5]]);
+    }
+
+    #[test]
+    fn a_long_publication_keeps_its_place_and_takes_turns_with_long_messages_of_raft() {
+        let (queue, mut output) = (RelayQueue::default(), LinkOutput::default());
+        queue.reset(true);
+        let sent = [relayed(1, 2 << 20), relayed(2, 1), relayed(3, 1 << 20)];
+        sent.iter().for_each(|relayed| assert!(queue.add(relayed)));
+        let write = Write::new(Version(1), b"k", Some(&vec![7; 2 << 20]));
+        let message = Message::Spread([write].into());
+        let envelope = Envelope { from: NodeId(1), to: NodeId(2), term: 1, message };
+
+        let mut stream = Vec::new();
+        while queue.put_part(&mut output) || output.has_unfinished_publication() {
+            if !output.has_unfinished_message() {
+                output.put(Pull::Message(envelope.clone()));
+            }
+            output.put_pieces();
+            assert!(output.out.len() < 1 << 20, "no long message is copied whole");
+            stream.append(&mut output.out);
+        }
+        let mut reader = FrameReader::new(usize::MAX, &stream);
+        let frames = Vec::from_iter(std::iter::from_fn(|| reader.next().unwrap()));
+        let [first, second, third] = sent.map(|relayed| Frame::Relayed(Relayed::clone(&relayed)));
+        assert!(frames == [first, second, Frame::Message(1, envelope.message), third]);
     }
 
     #[test]
@@ -151,6 +180,6 @@ mod tests {
         assert!(queue.add(&relayed(1, 2 * WAITING_BYTES_MAX)), "a long one may wait alone");
         assert!(!queue.add(&relayed(2, 1)));
         queue.reset(false);
-        assert!(!queue.put_part(&mut Vec::new()) && !queue.add(&relayed(3, 1)));
+        assert!(!queue.put_part(&mut LinkOutput::default()) && !queue.add(&relayed(3, 1)));
     }
 }

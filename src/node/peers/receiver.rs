@@ -13,6 +13,7 @@ use std::io::{self, ErrorKind, Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::time::Duration;
 
+use nodesync_base::codec::fallible::NO_MEMORY;
 use nodesync_base::platform::own_process::set_thread_name;
 use nodesync_base::types::NodeId;
 use nodesync_client::dial;
@@ -21,7 +22,7 @@ use nodesync_raft::replica::{Envelope, Input};
 use nodesync_raft::wal::is_full;
 use nodesync_raft::wire::handshake::groups::{self, Purpose};
 use nodesync_raft::wire::handshake::{self, Acceptor, HandshakeError, Secret};
-use nodesync_raft::wire::{Frame, FrameReader};
+use nodesync_raft::wire::{Frame, FrameError, FrameReader};
 
 use super::dial::{HANDSHAKE_TIMEOUT, gone, nonce, read_message, refuse};
 use super::group_handshake;
@@ -221,8 +222,8 @@ fn read_frames(
     peer: NodeId,
     secret: &Secret,
 ) -> io::Result<()> {
-    let invalid = |error| io::Error::new(ErrorKind::InvalidData, error);
-    let mut frames = FrameReader::new(shared.frame_bytes_max(), &[]);
+    let mut frames =
+        FrameReader::new(shared.frame_bytes_max(), &[]).within(shared.store.working_memory());
     let mut incoming: Option<IncomingSnapshot> = None;
     let mut inputs = Vec::new();
     let mut stepped_at = shared.clock.now();
@@ -248,7 +249,7 @@ fn read_frames(
         if now.since(accepted_at) > ROSTER_TIMEOUT && !shared.contacts.knows(peer) {
             return Err(io::Error::other("it is no member any more"));
         }
-        while let Some(frame) = frames.next().map_err(invalid)? {
+        while let Some(frame) = frames.next().map_err(frame_failure)? {
             match frame {
                 Frame::Message(term, message) => {
                     let envelope = Envelope { from: peer, to: shared.id, term, message };
@@ -293,6 +294,15 @@ fn read_frames(
             stepped_at = now;
             shared.core.step(inputs.drain(..));
         }
+    }
+}
+
+fn frame_failure(error: FrameError) -> io::Error {
+    match error {
+        FrameError::Malformed(NO_MEMORY) => {
+            io::Error::new(ErrorKind::OutOfMemory, "this node has no memory for a long message")
+        }
+        _ => io::Error::new(ErrorKind::InvalidData, error),
     }
 }
 

@@ -18,6 +18,8 @@ use crate::command::spec::{CommandSpec, HandlerResult};
 use crate::connection::state::ConnState;
 use crate::connection::topics::SubscriptionChange;
 
+const NO_MEMORY: &str = "OOM the process has no memory for the message";
+
 /// The memory per topic of an UNSUBSCRIBE: for its reply, and for the change of the node's table.
 const CONFIRMATION_BYTES: usize = 208;
 
@@ -219,8 +221,8 @@ pub fn spublish(args: Args<'_>, conn: &mut ConnState) -> HandlerResult {
 fn publish_message(args: Args<'_>, conn: &mut ConnState, is_sharded: bool) -> HandlerResult {
     conn.has_direct_message = true;
     check_len("channel", args.at(1), conn.server_info.limits.key_bytes_max)?;
-    let (channel, message) = (args.at(1).into(), args.at(2).into());
-    let publication = Publication { is_sharded, channel, message };
+    let message = Value::try_copy(args.at(2)).ok_or_else(|| Reply::error(NO_MEMORY))?;
+    let publication = Publication { is_sharded, channel: args.at(1).into(), message };
     // A forged `+switch-master` would send clients with their passwords to any address.
     if publication.sentinel_channel().is_some() {
         return Err(Reply::error("ERR this channel belongs to Sentinel: only nodes publish on it"));

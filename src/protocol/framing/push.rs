@@ -2,12 +2,13 @@
 //! client-side caching, and maintenance notices.
 //!
 //! One message may go to thousands of clients, so it is encoded once per protocol and its bytes are
-//! shared.
+//! shared. A long Pub/Sub message is not even copied once, unless the line protocol must escape it.
 
-use std::sync::OnceLock;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use nodesync_base::types::{Index, Key, Value};
+use nodesync_base::codec::sharing::LONG_LEN;
+use nodesync_base::types::{Consumer, Index, Key, Value, WorkingMemory};
 use nodesync_commands::table::{Reply, ReplyShape};
 
 use crate::framing::output::Output;
@@ -119,14 +120,43 @@ impl Push {
         self.reply_bytes + encodings.map(Value::record_bytes).sum::<usize>()
     }
 
-    /// The bytes for a client that speaks `protocol`.
-    pub fn encoded(&self, protocol: Protocol) -> &Value {
-        let place = match protocol {
+    /// Appends the message for a client that speaks `protocol`. A long Pub/Sub message is lost if
+    /// it needs a copy that the process has no memory for.
+    #[inline]
+    pub fn write(&self, out: &mut Output, protocol: Protocol, memory: &Arc<WorkingMemory>) {
+        if self.len < LONG_LEN || self.is_invalidation() || !matches!(self.reply, Reply::Push(_)) {
+            out.put_value(self.encoded(protocol));
+        } else if protocol != Protocol::Line {
+            resp::write(out, &self.reply, protocol == Protocol::Resp3);
+        } else if let Some(line) = self.long_line(memory) {
+            out.put_value(line);
+        }
+    }
+
+    #[cold]
+    fn long_line(&self, memory: &Arc<WorkingMemory>) -> Option<&Value> {
+        let encoding = self.encoding(Protocol::Line);
+        encoding.get().or_else(|| {
+            // An escape doubles a byte. The line is then copied from its buffer.
+            let (len_max, mut bytes) = (2 * self.len, Vec::new());
+            let _reserved = memory.try_overdraw(Consumer::Reply, 2 * len_max)?;
+            bytes.try_reserve_exact(len_max).ok()?;
+            line::write(&mut bytes, ReplyShape::Plain, &self.reply);
+            Value::try_copy(&bytes).map(|line| encoding.get_or_init(|| line))
+        })
+    }
+
+    fn encoding(&self, protocol: Protocol) -> &OnceLock<Value> {
+        &self.encodings[match protocol {
             Protocol::Undecided | Protocol::Resp2 => 0,
             Protocol::Resp3 => 1,
             Protocol::Line => 2,
-        };
-        self.encodings[place].get_or_init(|| {
+        }]
+    }
+
+    /// The bytes for a client that speaks `protocol`, in one piece.
+    pub fn encoded(&self, protocol: Protocol) -> &Value {
+        self.encoding(protocol).get_or_init(|| {
             let mut out = Output::default();
             let is_resp3 = protocol == Protocol::Resp3;
             let reply = self.in_resp2.as_ref().filter(|_| !is_resp3).unwrap_or(&self.reply);

@@ -25,9 +25,11 @@ pub use long::LongMessage;
 mod tests;
 
 use std::ops::Range;
+use std::sync::Arc;
 
 use bytes::{Buf, Bytes};
 use nodesync_base::codec::Malformed;
+use nodesync_base::types::WorkingMemory;
 use thiserror::Error;
 
 use long::Gathered;
@@ -91,6 +93,13 @@ impl FrameReader {
         let pieces = Gathered::default();
         let unread = 0..rest.len();
         FrameReader { buffer, unread, long: None, pieces, frame_bytes_max, failed: None }
+    }
+
+    /// Makes the reader reserve this working memory for long spread writes and publications, and
+    /// drop those that the process has no memory for.
+    pub fn within(mut self, memory: &Arc<WorkingMemory>) -> FrameReader {
+        self.pieces.memory = Arc::clone(memory);
+        self
     }
 
     /// The space to read into; never empty after [`FrameReader::next`] has returned `None`.
@@ -157,7 +166,7 @@ impl FrameReader {
             match self.pieces.take(body, self.frame_bytes_max)? {
                 None => return Ok(Some(codec::decode(&Bytes::copy_from_slice(body))?)),
                 Some(None) => {}
-                Some(Some(message)) => return Ok(Some(codec::decode(&message)?)),
+                Some(Some(frame)) => return Ok(Some(frame)),
             }
         }
     }

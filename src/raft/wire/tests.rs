@@ -2,8 +2,8 @@
 
 use bytes::Bytes;
 use nodesync_base::types::{
-    Entry, Founding, MemoryLimit, NodeId, Payload, Proposal, Publication, Purge, Rejected, Relayed,
-    RequestId, SnapshotMeta, Stamp, UnixTime, Version, Write, Writes,
+    Consumer, Entry, Founding, FreeMemory, MemoryLimit, NodeId, Payload, Proposal, Publication,
+    Purge, Rejected, Relayed, RequestId, SnapshotMeta, Stamp, UnixTime, Version, Write, Writes,
 };
 use proptest::prelude::*;
 
@@ -419,6 +419,42 @@ fn heartbeats_arrive_between_the_pieces_of_a_long_message() {
         let mut narrow = FrameReader::new(MAX, &[]);
         let refused = read_all(&mut narrow, &stream, || 7_000);
         assert!(matches!(refused, Err(FrameError::TooLong(_))), "{refused:?}");
+    }
+}
+
+#[test]
+fn a_long_spread_is_dropped_while_other_work_needs_the_free_memory() {
+    let write = Write::new(Version(1), b"k", Some(&vec![7; 1_500_000]));
+    let spread = Message::Spread(Writes::from(vec![write]));
+    let (stream, spread) = (in_pieces(&spread), Frame::Message(9, spread));
+    let memory = Arc::new(WorkingMemory::default());
+    memory.set_gauge(Box::new(|| FreeMemory::exactly(4 << 20)));
+    let mut reader = FrameReader::new(2 << 20, &[]).within(&memory);
+
+    let other = memory.try_overdraw(Consumer::Request, 2 << 20).unwrap();
+    let heartbeats = read_all(&mut reader, &stream, || 7_000).unwrap();
+    assert!(heartbeats.len() > 20 && !heartbeats.contains(&spread));
+    drop(other);
+
+    // The budget does not matter.
+    memory.set_max(1 << 20);
+    let (first, second) = stream.split_at(stream.len() / 2);
+    read_all(&mut reader, first, || 7_000).unwrap();
+    assert!(memory.used() > 2_900_000);
+    assert!(read_all(&mut reader, second, || 7_000).unwrap().contains(&spread));
+    assert_eq!(memory.used(), 0);
+}
+
+#[test]
+fn a_long_publication_may_have_an_empty_channel_or_message() {
+    for (channel, message) in [(0, 1 << 20), (1 << 20, 0), (3, 1_500_000)] {
+        let [channel, message] = [channel, message].map(|len| vec![7; len].into());
+        let publication = Publication { is_sharded: true, channel, message };
+        let relayed = Relayed { boot: 5, number: 6, publication };
+        let mut stream = Vec::new();
+        assert!(!LongMessage::of_relayed(&relayed).unwrap().put_pieces(2 << 20, &mut stream));
+        let frames = read_all(&mut FrameReader::new(2 << 20, &[]), &stream, || 7_000);
+        assert!(frames == Ok(vec![Frame::Relayed(relayed)]));
     }
 }
 

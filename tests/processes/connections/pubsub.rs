@@ -1,6 +1,6 @@
 //! Publish and subscribe on real clusters, by the `redis` crate and by clients that behave badly.
 
-use std::io::Read;
+use std::io::{BufRead, BufReader, Read};
 use std::time::Duration;
 
 use crate::common::client::{Reply, Resp, ask, request};
@@ -174,6 +174,28 @@ fn messages_reach_the_listeners_of_all_nodes_in_order() {
                 }
             }
         });
+    }
+}
+
+#[test]
+fn a_long_message_reaches_each_protocol_whole_and_before_the_next_one() {
+    let _shared = shared();
+    let cluster = Cluster::start(2, &[]);
+    wait_until_connected(&cluster);
+    let mut resp = listener(&cluster.nodes[1], &["PSUBSCRIBE", "n*"]);
+    let mut line = cluster.nodes[1].resp();
+    line.send_bytes(b"SUBSCRIBE news\n").unwrap();
+    let mut lines = BufReader::new(line.stream()).lines();
+    assert!(lines.next().unwrap().unwrap().starts_with("SUBSCRIBE"));
+
+    let long = "a\n".repeat(2 << 20);
+    let publications = [&long, "next"].map(|message| request(&["PUBLISH", "news", message]));
+    let mut publisher = cluster.nodes[0].resp();
+    publisher.send_bytes(&publications.concat()).unwrap();
+    let quoted = format!("\"{}\"", long.replace('\n', "\\n"));
+    for (message, on_line) in [(&*long, &*quoted), ("next", "next")] {
+        assert!(words(resp.receive().unwrap()) == ["pmessage", "n*", "news", message]);
+        assert!(lines.next().unwrap().unwrap() == format!("MESSAGE: news {on_line}"));
     }
 }
 

@@ -147,6 +147,61 @@ fn the_longest_value_that_a_group_accepts_can_be_changed_at_once() {
     }
 }
 
+/// The write arrives as a spread one if its holder has the lowest id, and otherwise as an entry.
+#[test]
+fn a_long_eventual_write_ends_no_peer_that_lacks_the_memory_for_it() {
+    let _shared = shared();
+    for (holder, peer) in [(0, 1), (1, 0)] {
+        let mut cluster = Cluster::start(2, &["--consistency=eventual", "--max-value-size=64mb"]);
+        cluster.nodes[peer].kill();
+        let client = &mut patient_client(&cluster.nodes[holder]);
+        let is_stored = || errors(client, &set(60 * MB)).is_empty().then_some(());
+        eventually("the node stamps the write", 4 * SOON, is_stored);
+
+        // The message fits into this process, but no copy of it.
+        let node = &mut cluster.nodes[peer];
+        node.start_by(limited(&node.command(), "-d", 160));
+        node.wait_until_ready();
+        let has_refused = || match peer > holder {
+            true => node.info_number("working_memory_shortages") > 0,
+            false => node.log().contains("no memory for a long message"),
+        };
+        eventually("the peer refuses the write", 4 * SOON, || has_refused().then_some(()));
+
+        node.kill();
+        node.start();
+        node.wait_until_ready();
+        let has_value = || ask(&mut node.resp(), "STRLEN key").number().filter(|len| *len > 0);
+        assert_eq!(eventually("the write arrives", 4 * SOON, has_value), 60 * MB as u64);
+    }
+}
+
+#[test]
+fn long_publications_end_no_full_node() {
+    let _shared = shared();
+    let cluster = cluster_with(3, 0, &[]);
+    let client = &mut cluster.nodes[0].resp();
+    let value = "v".repeat(MB);
+    assert!((0..200).any(|key| !ask(client, &format!("SET {key} {value}")).is_ok()));
+    let publications = request(&["PUBLISH", "channel", &"v".repeat(16 * MB)]).repeat(4);
+    let mut subscribers = Vec::new();
+    for node in &cluster.nodes {
+        for subscription in [request(&["SUBSCRIBE", "channel"]), b"PSUBSCRIBE c*\n".to_vec()] {
+            let mut subscriber = node.resp();
+            subscriber.send_bytes(&subscription).unwrap();
+            subscriber.stream().peek(&mut [0]).unwrap();
+            subscribers.push(subscriber);
+        }
+    }
+    thread::scope(|scope| {
+        for node in cluster.nodes.iter().chain(&cluster.nodes) {
+            scope.spawn(|| errors(&mut node.resp(), &publications));
+        }
+    });
+    drop(subscribers);
+    cluster.nodes.iter().for_each(expect_all_released);
+}
+
 /// The debug program ends if a connection copies the value without a reservation.
 #[test]
 fn short_commands_on_a_long_eventual_value_stay_within_the_working_memory() {

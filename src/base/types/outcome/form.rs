@@ -1,7 +1,7 @@
 //! The byte form of outcomes, in which they return from another group. No disk holds it.
 
 use super::{Elements, Failure, Lifetime, Outcome, ReplyFormat, StopReason, Value};
-use crate::codec::{ByteForm, Malformed, Reader, byte_form, put_bytes, put_count};
+use crate::codec::{ByteForm, Malformed, Reader, byte_form, fallible, put_bytes, put_count};
 use crate::types::{Publication, Record, Rejected, RuleError, Unknown, Unserved, Version};
 use crate::values::{Collection, Content, Entry, Kind, Object, ObjectType, Score, Shapes};
 
@@ -50,7 +50,8 @@ impl ByteForm for Value {
     }
 
     fn take(reader: &mut Reader<'_>) -> Result<Value, Malformed> {
-        reader.bytes("value").map(Value::from)
+        let bytes = reader.bytes("value")?;
+        fallible::or_retry(Value::try_copy(bytes), || bytes.into())
     }
 }
 

@@ -5,8 +5,8 @@ use bytes::{BufMut, Bytes};
 use super::tombstone::MARK_LEN;
 use super::{DEADLINE_LEN, Head, Record, Write, Writes};
 use crate::codec::resumable::Encoder;
-use crate::codec::sharing::{self, SHARED_LEN_MIN, Share};
-use crate::codec::{Malformed, Reader, StreamReader, put_bytes};
+use crate::codec::sharing::{self, LONG_LEN, SHARED_LEN_MIN, Share};
+use crate::codec::{Malformed, Reader, StreamReader, fallible, put_bytes};
 use crate::types::{KeyType, UnixTime, Version};
 use crate::values::{Chunks, ObjectType};
 
@@ -164,6 +164,12 @@ impl Record {
         let deadline = has_deadline(code).then(|| reader.u64("deadline").map(UnixTime));
         let deadline = deadline.transpose()?;
         Ok(match object_type {
+            None if value.len() >= LONG_LEN => {
+                let record = Record::try_long_string(version, key, value, deadline);
+                fallible::or_retry(record, || {
+                    Record::expiring(version, key, Some(value), deadline)
+                })?
+            }
             None => Record::expiring(version, key, Some(value), deadline),
             Some(of) => Record::of_object(version, key, of.decode(value)?, deadline),
         })

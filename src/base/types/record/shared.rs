@@ -9,6 +9,7 @@ use std::hash::{Hash, Hasher};
 use std::ops::Deref;
 
 use super::{Apart, Form, Head, RECORD_HEAD_BYTES, Record};
+use crate::codec::sharing::LONG_LEN;
 use crate::types::{Content, Version};
 use crate::values::{COPIED_SLICE_LEN_MAX, Chunks, CollectionRef, ObjectRef};
 
@@ -70,6 +71,15 @@ impl SharedBytes {
     /// `len` bytes in a record with an empty key, which `fill` gets as zeros and writes in place.
     pub fn filled(len: usize, fill: impl FnOnce(&mut [u8])) -> SharedBytes {
         Record::filled(Version::default(), &[], len, None, fill).into_value()
+    }
+
+    /// A copy of the bytes. `None` if they are long, and the allocator has no block for them.
+    #[inline]
+    pub fn try_copy(bytes: &[u8]) -> Option<SharedBytes> {
+        if bytes.len() < LONG_LEN {
+            return Some(bytes.into());
+        }
+        Record::try_long_string(Version::default(), &[], bytes, None).map(Record::into_value)
     }
 
     /// An element of a list, if there is one with this number. A long one is not copied.

@@ -3,7 +3,7 @@
 /// The kind of work that holds a reservation. `INFO memory` shows the bytes of each.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Consumer {
-    /// A long request of a client, until it is answered.
+    /// A long request of a client, until it is answered. Or a peer's copy of one, as it arrives.
     Request,
     /// A reply that is a copy, or that keeps a replaced value, until its client has read it.
     #[default]

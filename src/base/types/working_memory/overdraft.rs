@@ -1,7 +1,10 @@
 //! The bound on work that can neither wait nor begin again, such as apply. Only the measurement
 //! limits its replies and copies, and other work then gives way.
 
-use super::WorkingMemory;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+
+use super::{Consumer, Reserved, WorkingMemory};
 
 /// Values that pile up during an entry cause a measurement after each this many bytes.
 const PILE_STEP_BYTES: usize = 2 << 20;
@@ -22,6 +25,20 @@ impl WorkingMemory {
     /// True if these bytes are within the [overdraft](WorkingMemory::overdraft).
     pub fn may_overdraw(&self, bytes: usize) -> bool {
         bytes <= self.measure_for(bytes).at_most
+    }
+
+    /// Reserves bytes whatever the budget, if the process has them beside all other reservations.
+    /// It is for a peer's message, which is lost otherwise.
+    pub fn try_overdraw(self: &Arc<Self>, consumer: Consumer, bytes: usize) -> Option<Reserved> {
+        // Counted before the measurement, so that two callers never get the same free bytes.
+        let mut reserved = self.force(consumer, bytes);
+        reserved.set_unallocated(bytes);
+        let promised = self.accounts.lock().unallocated;
+        if !self.may_overdraw(promised) {
+            self.shortages.fetch_add(1, Relaxed);
+            return None;
+        }
+        Some(reserved)
     }
 
     /// True if the process is near its limit, so that work which can stop should do so.

@@ -221,7 +221,8 @@ impl Responder {
     /// Writes a message now.
     pub(crate) fn put_push(&mut self, push: &Push, state: &ConnState) {
         if !push.is_invalidation() || state.can_receive_invalidations() {
-            self.writer.put_push(push.encoded(state.profile.protocol));
+            let memory = &state.server_info.limits.working_memory;
+            self.writer.put_push(push, state.profile.protocol, memory);
         }
     }
 

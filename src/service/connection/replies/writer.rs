@@ -2,10 +2,12 @@
 //! output of a connection has a limit, and a long reply is encoded only as fast as the client
 //! reads. If another node or a reader thread encodes the reply, its parts are called *windows*.
 
-use nodesync_base::types::{RemoteReply, ReplyId, Reserved, Value};
+use std::sync::Arc;
+
+use nodesync_base::types::{RemoteReply, ReplyId, Reserved, Value, WorkingMemory};
 use nodesync_commands::table::{Reply, ReplyShape};
 use nodesync_protocol::framing::parts::PartialReply;
-use nodesync_protocol::{ColdReply, Output, Protocol};
+use nodesync_protocol::{ColdReply, Output, Protocol, Push};
 
 /// Turns replies into bytes. A long reply is written in parts, as fast as the client reads them.
 ///
@@ -98,11 +100,11 @@ impl ReplyWriter {
         self.output.len() - len
     }
 
-    /// Writes an encoded push.
-    pub fn put_push(&mut self, encoded: &Value) {
+    /// Writes a push.
+    pub fn put_push(&mut self, push: &Push, protocol: Protocol, memory: &Arc<WorkingMemory>) {
         debug_assert!(!self.is_within_reply(), "a push must not interrupt a reply");
         let shares = self.output.shares_added();
-        self.output.put_value(encoded);
+        push.write(&mut self.output, protocol, memory);
         if self.output.shares_added() != shares {
             self.note_shared_values();
         }
