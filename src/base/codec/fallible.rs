@@ -1,7 +1,7 @@
 //! Lets a decoder fail when the allocator has no long block.
 //!
-//! Only a query, or a message that its peer will send again, may ask for that. A stored entry or a
-//! snapshot that failed to decode would count as damaged, and at one node only. A flag in the
+//! Only a query or a message of another node may ask for that. A stored entry or a snapshot that
+//! failed to decode would count as damaged, and at one node only. A flag in the
 //! [`Reader`](super::Reader) would cost every command some instructions; this one is read only
 //! after the allocator has refused.
 

@@ -87,6 +87,11 @@ impl SentinelChannel {
 }
 
 impl Publication {
+    /// Its approximate memory, which is more than the length of its byte form.
+    pub fn bytes(&self) -> usize {
+        size_of::<Publication>() + self.channel.len() + self.message.len()
+    }
+
     /// Its channel, if that is one of Sentinel.
     pub fn sentinel_channel(&self) -> Option<SentinelChannel> {
         SentinelChannel::named(&self.channel).filter(|_| !self.is_sharded)

@@ -32,7 +32,6 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use nodesync_base::clock::Now;
-use nodesync_base::codec::ByteForm;
 use nodesync_base::types::groups::ForeignId;
 use nodesync_base::types::{
     GroupId, Index, Outcome, QueuePlace, Rejected, RemoteReply, ReplyId, RequestId, Reserved,
@@ -429,7 +428,9 @@ impl Calls {
         if addresses.is_empty() {
             return self.ended.push((purpose, Err(Rejected::NoOwner.into())));
         }
-        let bytes = addressed.to_bytes();
+        let Some(bytes) = addressed.to_frame() else {
+            return self.ended.push((purpose, Err(Rejected::OutOfMemory.into())));
+        };
         let seq = match addressed.call {
             Call::Write { id, .. }
             | Call::RenderedWrite { id, .. }
@@ -812,6 +813,7 @@ impl Calls {
 
 #[cfg(test)]
 mod tests {
+    use nodesync_base::codec::ByteForm;
     use nodesync_base::types::Failure;
     use nodesync_base::types::groups::SlotSet;
 

@@ -24,7 +24,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use nodesync_base::clock::Now;
-use nodesync_base::codec::{ByteForm, Reader};
+use nodesync_base::codec::{ByteForm, Malformed, Reader, fallible};
 use nodesync_base::types::groups::{
     ForeignId, GROUPS_MAX, Group, GroupStep, Ownership, SlotSet, StagedId, TransactionId,
 };
@@ -166,6 +166,14 @@ impl Continuation {
     }
 }
 
+/// The response to a call that could not be decoded.
+fn unreadable(error: Malformed) -> Body {
+    match error {
+        fallible::NO_MEMORY => Body::Unserved(Rejected::Busy.into()),
+        _ => Body::Refused("the call cannot be read".into()),
+    }
+}
+
 impl Gateway {
     /// Serves an encoded call. The response is sent now or in a later turn.
     pub fn take(
@@ -175,8 +183,9 @@ impl Gateway {
         origin: Origin,
         bytes: &Bytes,
     ) {
-        let Ok(Addressed { to, call }) = Addressed::of_frame(bytes) else {
-            return respond(cx, origin, Body::Refused("the call cannot be read".into()));
+        let Addressed { to, call } = match fallible::decode(|| Addressed::of_frame(bytes)) {
+            Ok(addressed) => addressed,
+            Err(error) => return respond(cx, origin, unreadable(error)),
         };
         let is_own = matches!(origin, Origin::Own(_));
         let body = match call {

@@ -5,8 +5,9 @@
 
 use std::collections::BTreeMap;
 use std::mem;
+use std::sync::Arc;
 
-use nodesync_base::types::{GroupId, Publication};
+use nodesync_base::types::{Consumer, GroupId, Publication, Reserved, WorkingMemory};
 
 use crate::calls::{CallResult, Context, Purpose};
 use crate::wire::message::{Addressed, Call};
@@ -14,9 +15,9 @@ use crate::wire::message::{Addressed, Call};
 /// The most bytes that wait for one recipient. A single longer publication may wait alone.
 const WAITING_BYTES_MAX: usize = 16 << 20;
 
-/// The most bytes that still wait after a call has failed. The next call and its link each copy
-/// them, and this node would hold those copies for each member of a frozen group.
-const AFTER_FAILURE_BYTES_MAX: usize = 1 << 20;
+/// The most bytes that a call copies without working memory. No more still wait after a call has
+/// failed, because this node would hold a copy for each member of a frozen group.
+const UNRESERVED_BYTES_MAX: usize = 1 << 20;
 
 /// The publications that wait to be sent.
 #[derive(Debug, Default)]
@@ -43,6 +44,8 @@ struct PublicationQueue {
     bytes: usize,
     /// The number of the call under way.
     call: Option<u64>,
+    /// The working memory of that call, if it is long.
+    reserved: Reserved,
 }
 
 impl Relay {
@@ -61,7 +64,12 @@ impl Relay {
             }
         }
         self.queues.retain(|_, queue| queue.call.is_some() || !queue.publications.is_empty());
+        let mut holds_memory = self.queues.values().any(|queue| queue.reserved.bytes() > 0);
         for (recipient, queue) in self.queues.iter_mut().filter(|(_, queue)| queue.call.is_none()) {
+            if !queue.reserve_call(cx.node.store().working_memory(), holds_memory) {
+                continue;
+            }
+            holds_memory |= queue.reserved.bytes() > 0;
             self.last_number += 1;
             (queue.call, queue.bytes) = (Some(self.last_number), 0);
             let publications = mem::take(&mut queue.publications);
@@ -75,6 +83,7 @@ impl Relay {
                     cx.call(*group, Call::Publish(publications), purpose, deadline);
                 }
             }
+            queue.reserved.set_unallocated(0);
         }
     }
 
@@ -83,7 +92,7 @@ impl Relay {
         let Some(queue) = self.queues.values_mut().find(|queue| queue.call == Some(number)) else {
             return;
         };
-        queue.call = None;
+        (queue.call, queue.reserved) = (None, Reserved::default());
         if ended.is_err() {
             queue.drop_oldest();
         }
@@ -93,27 +102,36 @@ impl Relay {
 impl PublicationQueue {
     /// Adds a publication, unless the queue is full.
     fn push(&mut self, publication: &Publication) {
-        let len = weight(publication);
+        let len = publication.bytes();
         if self.publications.is_empty() || self.bytes + len <= WAITING_BYTES_MAX {
             self.bytes += len;
             self.publications.push(publication.clone());
         }
     }
 
-    /// Drops publications until at most [`AFTER_FAILURE_BYTES_MAX`] are left.
+    /// Reserves the copy that the next call makes. False if there is no call to make now. Without
+    /// memory the publications wait if other calls `will_free` some, and are otherwise dropped.
+    fn reserve_call(&mut self, memory: &Arc<WorkingMemory>, will_free: bool) -> bool {
+        if self.bytes <= UNRESERVED_BYTES_MAX {
+            return true;
+        }
+        match memory.try_overdraw(Consumer::Call, self.bytes) {
+            Some(reserved) => self.reserved = reserved,
+            None if will_free => return false,
+            None => self.drop_oldest(),
+        }
+        !self.publications.is_empty()
+    }
+
+    /// Drops publications until at most [`UNRESERVED_BYTES_MAX`] are left.
     fn drop_oldest(&mut self) {
         let mut count = 0;
-        while self.bytes > AFTER_FAILURE_BYTES_MAX {
-            self.bytes -= weight(&self.publications[count]);
+        while self.bytes > UNRESERVED_BYTES_MAX {
+            self.bytes -= self.publications[count].bytes();
             count += 1;
         }
         self.publications.drain(..count);
     }
-}
-
-/// The approximate memory of a publication.
-fn weight(publication: &Publication) -> usize {
-    size_of::<Publication>() + publication.channel.len() + publication.message.len()
 }
 
 /// The recipients that together reach all other groups.
@@ -134,7 +152,7 @@ fn recipients(cx: &Context<'_>) -> Vec<RelayTarget> {
 
 #[cfg(test)]
 mod tests {
-    use nodesync_base::types::{Unknown, Value};
+    use nodesync_base::types::{FreeMemory, Unknown, Value};
 
     use super::*;
     use crate::wire::message::Body;
@@ -151,6 +169,26 @@ mod tests {
         }
         relay.ended(7, ended);
         relay.queues.values().flat_map(|it| &it.publications).map(|it| it.channel[0]).collect()
+    }
+
+    #[test]
+    fn a_long_call_waits_only_for_memory_that_other_calls_will_free() {
+        let memory = Arc::new(WorkingMemory::default());
+        memory.set_gauge(Box::new(|| FreeMemory::exactly(3 << 20)));
+        let [mut first, mut second] = [(); 2].map(|()| {
+            let mut queue = PublicationQueue::default();
+            for len in [2 << 20, 1] {
+                let (channel, message) = (Value::from(*b"c"), Value::from(vec![0; len]));
+                queue.push(&Publication { is_sharded: false, channel, message });
+            }
+            queue
+        });
+        assert!(first.reserve_call(&memory, false));
+        assert!(!second.reserve_call(&memory, true));
+        assert_eq!([&first, &second].map(|queue| queue.publications.len()), [2, 2]);
+
+        assert!(second.reserve_call(&memory, false));
+        assert_eq!(Vec::from_iter(second.publications.iter().map(|it| it.message.len())), [1]);
     }
 
     #[test]

@@ -39,6 +39,9 @@ pub(crate) const WATCH_BYTES: usize = 256 << 10;
 /// The tag of [`Call::RenderedWrite`] in its byte form.
 const RENDERED_WRITE: u8 = 132;
 
+/// The tags of [`Call::Publish`] and [`Call::Deliver`].
+const WITH_PUBLICATIONS: [u8; 2] = [5, 86];
+
 /// A call, and the group that it is meant for.
 #[derive(Clone, Debug)]
 pub struct Addressed {
@@ -50,6 +53,23 @@ pub struct Addressed {
 }
 
 impl Addressed {
+    /// Encodes a call. `None` if the allocator has no block for its publications.
+    pub(crate) fn to_frame(&self) -> Option<Bytes> {
+        let mut out = Vec::new();
+        if let Call::Publish(publications) | Call::Deliver(publications) = &self.call {
+            // A buffer that grew by itself would double.
+            let len: usize = publications.iter().map(Publication::bytes).sum();
+            out.try_reserve_exact(size_of::<Addressed>() + len).ok()?;
+        }
+        self.put(&mut out);
+        Some(out.into())
+    }
+
+    /// True if these are the first bytes of a call that brings publications.
+    pub fn brings_publications(start: &[u8]) -> bool {
+        start.get(size_of::<u64>()).is_some_and(|tag| WITH_PUBLICATIONS.contains(tag))
+    }
+
     /// Decodes a call. A write's commands may be long, so they share the frame's memory.
     pub(crate) fn of_frame(frame: &Bytes) -> Result<Addressed, Malformed> {
         let reader = &mut Reader::new(frame);
@@ -553,6 +573,13 @@ impl Body {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_first_bytes_of_a_call_tell_whether_it_brings_publications() {
+        let calls = [Call::Publish(Vec::new()), Call::Deliver(Vec::new()), Call::Progress];
+        let frames = calls.map(|call| Addressed { to: 5, call }.to_frame().unwrap());
+        assert_eq!(frames.map(|it| Addressed::brings_publications(&it)), [true, true, false]);
+    }
 
     #[test]
     fn each_stop_reason_reaches_the_caller_with_its_command() {

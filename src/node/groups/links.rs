@@ -7,6 +7,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::io::{self, ErrorKind, Read, Write};
+use std::mem;
 use std::sync::Arc;
 use std::task::Waker;
 use std::time::{Duration, Instant};
@@ -15,8 +16,9 @@ use bytes::{Buf, Bytes, BytesMut};
 use mio::event::Event;
 use mio::net::TcpStream;
 use mio::{Interest, Registry, Token};
+use nodesync_base::types::Consumer;
 use nodesync_client::tls::{Tls, Wire};
-use nodesync_groups::{GroupInput, LinkId, LongCall, LongCalls};
+use nodesync_groups::{Addressed, GroupInput, LinkId, LongCall, LongCalls};
 use nodesync_raft::wire::calls::{FrameHead, put_frame, put_head, take_frame};
 use nodesync_raft::wire::handshake::Secret;
 
@@ -71,6 +73,8 @@ struct Link {
     /// The address of the other end, if this node has dialled the link.
     address: Option<String>,
     input: BytesMut,
+    /// The number of bytes that are still to come of a frame that is dropped.
+    skipped_len: usize,
     output: BytesMut,
     /// The rest of the last frame in `output`.
     uncopied: Bytes,
@@ -155,6 +159,7 @@ impl GroupLinks {
             secret,
             address,
             input,
+            skipped_len: 0,
             output,
             uncopied: Bytes::new(),
             queued,
@@ -284,8 +289,17 @@ impl GroupLinks {
     /// Resumes reading on the links whose long calls have got their working memory.
     pub fn admit_long_calls(&mut self, shared: &Shared, waker: &Waker) {
         let memory = shared.store.working_memory();
-        while let Some(LongCall { link_id, len, .. }) = self.long_calls.admit(memory, waker) {
+        while let Some(LongCall { link_id, number, len }) = self.long_calls.admit(memory, waker) {
             let Some(link) = self.open.get_mut(&link_id) else { continue };
+            // The first call passes whatever the memory. No member has agreed to a publication.
+            if Addressed::brings_publications(&link.input[FrameHead::LEN..])
+                && memory.try_overdraw(Consumer::Call, len).is_none()
+            {
+                link.skip_frame(len);
+                // A call without content is refused, so its caller goes on with the next one.
+                self.inputs.push(GroupInput::Call { link_id, number, bytes: Bytes::new() });
+                continue;
+            }
             // Allocate exactly, because a buffer that grows by itself would double. The last turn
             // reads beyond the frame.
             let mut input: Vec<u8> = Vec::new();
@@ -368,7 +382,9 @@ impl Link {
             match Wire::new(&self.stream, &mut self.tls).read(buffer) {
                 Ok(0) => return Err(ErrorKind::UnexpectedEof.into()),
                 Ok(len) => {
-                    self.input.extend_from_slice(&buffer[..len]);
+                    let skipped = self.skipped_len.min(len);
+                    self.skipped_len -= skipped;
+                    self.input.extend_from_slice(&buffer[skipped..len]);
                     self.heard_at = Instant::now();
                     // A short read has emptied the socket, and the system reports new bytes.
                     if len < buffer.len() && self.tls.is_none() && !self.has_hung_up {
@@ -381,6 +397,11 @@ impl Link {
             }
         }
         Ok(true)
+    }
+
+    /// Drops the incomplete frame in the input, which has this length.
+    fn skip_frame(&mut self, len: usize) {
+        self.skipped_len = len - mem::take(&mut self.input).len();
     }
 
     fn take_frames(

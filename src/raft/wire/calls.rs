@@ -23,9 +23,12 @@ pub struct FrameHead {
 }
 
 impl FrameHead {
+    /// The bytes of a frame before its content.
+    pub const LEN: usize = HEAD_LEN + size_of::<u64>();
+
     /// The head of the first frame in these bytes, if it has come.
     pub fn of(input: &[u8]) -> Option<FrameHead> {
-        let mut head = input.get(..HEAD_LEN + size_of::<u64>())?;
+        let mut head = input.get(..FrameHead::LEN)?;
         let (len, _checksum) = (head.get_u32_le() as usize, head.get_u32_le());
         Some(FrameHead { number: head.get_u64_le(), frame_len: HEAD_LEN + len })
     }

@@ -5,10 +5,11 @@ use std::thread;
 
 use rustix::process::Signal;
 
-use crate::common::client::{Resp, ask, request};
+use crate::common::client::{Reply, Resp, ask, request};
 use crate::common::cluster::{Cluster, Node, patient_client};
+use crate::common::groups::{Groups, UPPER};
 use crate::common::tool::limited;
-use crate::common::{SOON, eventually, shared};
+use crate::common::{SOON, busy, eventually, shared};
 
 const MB: usize = 1 << 20;
 
@@ -147,10 +148,15 @@ fn the_longest_value_that_a_group_accepts_can_be_changed_at_once() {
     }
 }
 
-/// The write arrives as a spread one if its holder has the lowest id, and otherwise as an entry.
+/// A node that receives a long write may lose its leader, and so be unready for a long time.
+fn wait_until_listening(node: &Node) {
+    eventually("the node listens", SOON, || (!node.readiness().is_empty()).then_some(()));
+}
+
+/// The write arrives as an entry if its holder leads, and otherwise as a spread one.
 #[test]
 fn a_long_eventual_write_ends_no_peer_that_lacks_the_memory_for_it() {
-    let _shared = shared();
+    let _busy = busy();
     for (holder, peer) in [(0, 1), (1, 0)] {
         let mut cluster = Cluster::start(2, &["--consistency=eventual", "--max-value-size=64mb"]);
         cluster.nodes[peer].kill();
@@ -161,31 +167,31 @@ fn a_long_eventual_write_ends_no_peer_that_lacks_the_memory_for_it() {
         // The message fits into this process, but no copy of it.
         let node = &mut cluster.nodes[peer];
         node.start_by(limited(&node.command(), "-d", 160));
-        node.wait_until_ready();
-        let has_refused = || match peer > holder {
-            true => node.info_number("working_memory_shortages") > 0,
-            false => node.log().contains("no memory for a long message"),
+        wait_until_listening(node);
+        let has_refused = || {
+            node.log().contains("no memory for a long message")
+                || peer > holder && node.info_number("working_memory_shortages") > 0
         };
         eventually("the peer refuses the write", 4 * SOON, || has_refused().then_some(()));
 
         node.kill();
         node.start();
-        node.wait_until_ready();
+        wait_until_listening(node);
         let has_value = || ask(&mut node.resp(), "STRLEN key").number().filter(|len| *len > 0);
         assert_eq!(eventually("the write arrives", 4 * SOON, has_value), 60 * MB as u64);
     }
 }
 
-#[test]
-fn long_publications_end_no_full_node() {
-    let _shared = shared();
-    let cluster = cluster_with(3, 0, &[]);
-    let client = &mut cluster.nodes[0].resp();
-    let value = "v".repeat(MB);
-    assert!((0..200).any(|key| !ask(client, &format!("SET {key} {value}")).is_ok()));
-    let publications = request(&["PUBLISH", "channel", &"v".repeat(16 * MB)]).repeat(4);
+/// Fills the group of `node` with keys that begin with `prefix`.
+fn fill(node: &Node, prefix: &str) {
+    let (client, value) = (&mut node.resp(), "v".repeat(MB));
+    assert!((0..200).any(|key| !ask(client, &format!("SET {prefix}{key} {value}")).is_ok()));
+}
+
+/// Publishes the longest messages at all nodes at once, to subscribers that do not read.
+fn expect_to_outlive_publications(nodes: &[&Node]) {
     let mut subscribers = Vec::new();
-    for node in &cluster.nodes {
+    for node in nodes {
         for subscription in [request(&["SUBSCRIBE", "channel"]), b"PSUBSCRIBE c*\n".to_vec()] {
             let mut subscriber = node.resp();
             subscriber.send_bytes(&subscription).unwrap();
@@ -193,13 +199,61 @@ fn long_publications_end_no_full_node() {
             subscribers.push(subscriber);
         }
     }
+    let publications = request(&["PUBLISH", "channel", &"v".repeat(16 * MB)]).repeat(4);
     thread::scope(|scope| {
-        for node in cluster.nodes.iter().chain(&cluster.nodes) {
-            scope.spawn(|| errors(&mut node.resp(), &publications));
+        for node in nodes.iter().chain(nodes) {
+            // The node may close a publisher too, as one of its largest clients.
+            scope.spawn(|| {
+                let mut publisher = patient_client(node);
+                let _ = publisher.send_bytes(&publications);
+                (0..4).take_while(|_| publisher.receive().is_ok()).count()
+            });
         }
     });
     drop(subscribers);
-    cluster.nodes.iter().for_each(expect_all_released);
+    nodes.iter().copied().for_each(expect_all_released);
+}
+
+#[test]
+fn long_publications_end_no_full_node() {
+    let _busy = busy();
+    let cluster = cluster_with(3, 0, &[]);
+    fill(&cluster.nodes[0], "");
+    expect_to_outlive_publications(&Vec::from_iter(&cluster.nodes));
+}
+
+#[test]
+fn long_publications_end_no_full_node_of_another_group() {
+    let _busy = busy();
+    let mut groups = Groups::new([1, 3], &[]);
+    for node in groups.first.nodes.iter_mut().chain(&mut groups.second.nodes) {
+        node.start_by(limited(&node.command(), "-d", 300));
+    }
+    groups.wait_until_ready();
+    groups.move_slots(UPPER, 2);
+    for group in [1, 2] {
+        fill(groups.node(group), &format!("{{{}}}", groups.key_of(group, "tag")));
+    }
+    expect_to_outlive_publications(&Vec::from_iter(groups.nodes()));
+}
+
+#[test]
+fn a_node_skips_a_long_publication_of_another_group_and_gets_the_next_one() {
+    let _shared = shared();
+    let mut groups = Groups::new([1, 1], &["--max-value-size=64mb"]);
+    groups.first.start_all();
+    let small = &mut groups.second.nodes[0];
+    small.start_by(limited(&small.command(), "-d", 160));
+    groups.wait_until_ready();
+    let (publisher, subscriber) = (&mut groups.node(1).resp(), &mut groups.node(2).resp());
+    subscriber.call(&["SUBSCRIBE", "channel"]).unwrap();
+
+    assert_eq!(errors(publisher, &request(&["PUBLISH", "channel", &"v".repeat(50 * MB)])), [""; 0]);
+    let has_skipped = || (groups.node(2).info_number("working_memory_shortages") > 0).then_some(());
+    eventually("the message is skipped", SOON, has_skipped);
+    publisher.call(&["PUBLISH", "channel", "next"]).unwrap();
+    let Reply::Array(message) = subscriber.receive().unwrap() else { panic!("no message") };
+    assert!(message[2] == *"next");
 }
 
 /// The debug program ends if a connection copies the value without a reservation.
