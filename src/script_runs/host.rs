@@ -23,6 +23,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use nodesync_base::clock::Now;
+use nodesync_base::codec::sharing::LONG_LEN;
 use nodesync_base::types::groups::SlotSet;
 use nodesync_base::types::{
     Failure, Key, KeyState, Level, Outcome, Rejected, Shortage, UnixTime, Unserved, Version,
@@ -683,6 +684,15 @@ impl Workspace {
         if self.memory.is_refused() { Err(self.shortage()) } else { Ok(()) }
     }
 
+    /// Reserves the copies that a long call may make before its write or its message is counted:
+    /// the value, and the buffer of the entry.
+    #[cold]
+    fn reserve_call(&mut self, len: usize) -> Result<(), Interrupted> {
+        let bytes = self.working_bytes() + self.lua_bytes + 2 * len;
+        self.memory.resize(self.transaction.store().working_memory(), bytes);
+        if self.memory.is_refused() { Err(self.shortage()) } else { Ok(()) }
+    }
+
     /// Reserves `lua_bytes` for the running script. Returns the most that the script may hold now.
     fn reserve_for_lua(&mut self, lua_bytes: usize) -> usize {
         let working_bytes = self.working_bytes();
@@ -865,6 +875,9 @@ impl Host for ScriptHost {
     fn call(&mut self, words: &CallWords) -> Result<CallReply, Stopped> {
         self.check_interrupt()?;
         let ScriptHost { workspace, running, .. } = self;
+        if words.bytes.len() >= LONG_LEN {
+            workspace.reserve_call(words.bytes.len()).map_err(|why| workspace.stop(why))?;
+        }
         let RunningScript { conn, permits, .. } = running.as_mut().ok_or(Stopped)?;
         // As in Redis, a script that has begun to write is not aborted for lack of memory. Its
         // entry is refused as a whole if it would exceed the hard limit.

@@ -162,7 +162,7 @@ impl Gathered {
         self.arrived = 0;
         let Some(_reserved) = self.reserved.take() else { return Ok(Some(None)) };
         let message = Bytes::from(mem::take(&mut self.bytes));
-        // Eventual writes and publications are copied. Without memory the link closes, as in `keep`.
+        // Its writes or its publication are copied. Without memory the link closes, as in `keep`.
         let frame = fallible::decode(|| codec::decode(&message))?;
         Ok(Some(Some(frame)))
     }

@@ -4,7 +4,10 @@ use std::mem;
 use std::sync::Arc;
 
 use nodesync_base::codec::Malformed;
-use nodesync_base::types::{KeyState, Metadata, Outcome, Publication};
+use nodesync_base::codec::sharing::LONG_LEN;
+use nodesync_base::types::{
+    Consumer, KeyState, Metadata, Outcome, Publication, Value, WorkingMemory,
+};
 use nodesync_commands::{Command, Exec, Records, Scripted};
 
 use super::batch::Batch;
@@ -78,16 +81,16 @@ impl Batch<'_> {
             Scripted::Returned => return Ok(Outcome::Nil),
             &Scripted::Publish { is_sharded, channel, message }
             | &Scripted::Relay { is_sharded, channel, message } => {
-                let channel = channel.into();
-                let message = message.into();
                 let is_relayed = matches!(scripted, Scripted::Relay { .. });
+                let is_wanted = self.keys.replies.are_wanted();
                 if let Some(changes) = self.keys.purpose.changes_mut() {
-                    let publication = Publication { is_sharded, channel, message };
-                    return Ok(changes.publish(
-                        publication,
-                        is_relayed,
-                        self.keys.replies.are_wanted(),
-                    ));
+                    let publication =
+                        copy_message(self.store.working_memory(), message).map(|message| {
+                            Publication { is_sharded, channel: channel.into(), message }
+                        });
+                    let listeners =
+                        publication.map_or(0, |it| changes.publish(it, is_relayed, is_wanted));
+                    return Ok(if is_relayed { Outcome::count(listeners) } else { Outcome::Done });
                 }
             }
             Scripted::Unchanged { watched } => {
@@ -151,4 +154,14 @@ fn decode_short(commands: &[u8]) -> Result<Option<Vec<Command<'_>>>, Malformed> 
         decoded.push(command?);
     }
     Ok(Some(decoded))
+}
+
+/// A copy of a logged Pub/Sub message. No admission has counted it, so a long one is lost at a node
+/// that lacks the memory.
+fn copy_message(memory: &Arc<WorkingMemory>, message: &[u8]) -> Option<Value> {
+    if message.len() < LONG_LEN {
+        return Some(message.into());
+    }
+    let _reserved = memory.try_overdraw(Consumer::Write, message.len())?;
+    Value::try_copy(message)
 }

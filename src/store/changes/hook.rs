@@ -289,14 +289,14 @@ impl Changes {
         Changes { memory: Arc::clone(memory), ..Changes::default() }
     }
 
-    /// Adds a message, and returns the outcome of its command.
-    pub fn publish(&mut self, message: Publication, is_relayed: bool, is_wanted: bool) -> Outcome {
+    /// Adds a message. Returns the number of its listeners, if a reply needs that.
+    pub fn publish(&mut self, message: Publication, is_relayed: bool, is_wanted: bool) -> usize {
         // Count now: by the time of the reply, a listener may have had the message and left.
         let count = self.listener_count.as_ref().filter(|_| is_relayed && is_wanted);
         let listeners = count.map_or(0, |count| count.0(&message));
         self.published.push(message);
         self.published_after.push((self.list.len(), is_relayed));
-        if is_relayed { Outcome::Integer(listeners as i64) } else { Outcome::Done }
+        listeners
     }
 
     /// The hook. Each caller knows its kind of modification, so most tests fold away there.

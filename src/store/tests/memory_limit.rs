@@ -354,6 +354,19 @@ fn a_write_whose_values_find_no_memory_is_answered_unknown_as_a_whole() {
 }
 
 #[test]
+fn a_long_logged_message_is_lost_at_a_node_without_memory_for_its_copy() {
+    for (free_bytes, published) in [(3 << 20, 1), (1 << 20, 0)] {
+        let mut writer = Writer::new();
+        let free = move || FreeMemory::exactly(free_bytes);
+        writer.store().working_memory().set_gauge(Box::new(free));
+        let publish =
+            Scripted::Publish { is_sharded: false, channel: b"c", message: &[7; 2 << 20] };
+        assert_eq!(apply(&mut writer, publish.into()), Outcome::Done);
+        assert_eq!(writer.published().len(), published);
+    }
+}
+
+#[test]
 fn the_values_that_a_transaction_replaces_count_until_its_end() {
     let mut writer = filled();
     let keys = [&b"a"[..], b"b", b"c"];

@@ -256,6 +256,24 @@ fn a_node_skips_a_long_publication_of_another_group_and_gets_the_next_one() {
     assert!(message[2] == *"next");
 }
 
+#[test]
+fn no_length_of_a_call_in_a_script_ends_the_node() {
+    let _busy = busy();
+    let mut cluster = Cluster::new(1, &["--max-value-size=64mb", "--script-time-limit", "60000"]);
+    let node = &mut cluster.nodes[0];
+    node.start_by(limited(&node.command(), "-d", 200));
+    node.wait_until_ready();
+    for command in ["PUBLISH", "SET"] {
+        for megabytes in (24..60).step_by(4) {
+            let script =
+                format!("redis.call('{command}', 'k', string.rep('v', {megabytes} * 2^20))");
+            for error in errors(&mut node.resp(), &request(&["EVAL", &script, "0"])) {
+                assert!(error.starts_with("OOM ") || error.contains("memory"), "{error}");
+            }
+        }
+    }
+}
+
 /// The debug program ends if a connection copies the value without a reservation.
 #[test]
 fn short_commands_on_a_long_eventual_value_stay_within_the_working_memory() {

@@ -10,7 +10,7 @@ use std::task::Waker;
 use nodesync_base::clock::Now;
 use nodesync_base::types::{ARGUMENT_BYTES, Consistency, REQUEST_COPIES, Reserved, Shortage};
 use nodesync_commands::table::Reply;
-use nodesync_protocol::command::calls_restore;
+use nodesync_protocol::command::{calls, calls_restore};
 use nodesync_protocol::server::long_requests::RequestPermit;
 
 use super::RequestStatus;
@@ -304,6 +304,20 @@ impl Connection {
         let copies = if is_eventual { FURTHER_EVENTUAL_COPIES } else { FURTHER_COPIES };
         // The allocator rounds each copy up.
         !memory.may_overdraw(missing + copies * (len + len / 8))
+    }
+
+    /// Refuses the complete request in the input, if the process has no memory for its copy now.
+    /// Unread replies, the log or a snapshot may have taken what its permit had promised.
+    #[cold]
+    pub(super) fn refuse_without_copy(&mut self, len: usize) -> Option<RequestStatus> {
+        let is_exec = self.transaction.is_open() && calls(self.reader.request(), "exec");
+        let copied_len = if is_exec { self.transaction.queued_len() } else { len };
+        let memory = &self.state.server_info.limits.working_memory;
+        if copied_len <= memory.negligible_bytes() || memory.may_overdraw(copied_len) {
+            return None;
+        }
+        let reply = Reply::error(memory.name_holder(IN_USE));
+        Some(self.refuse_request(len, reply))
     }
 
     /// Frees the transaction and the incomplete request. Their remaining bytes are read and

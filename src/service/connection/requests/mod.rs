@@ -201,6 +201,11 @@ impl Connection {
         {
             return self.reply_now(len, None, Ok(moved));
         }
+        if self.long.has_permit()
+            && let Some(refusal) = self.refuse_without_copy(len)
+        {
+            return refusal;
+        }
         self.execute(len)
     }
 

@@ -1,6 +1,11 @@
 //! Single requests that wait, are refused or are counted.
 
-use nodesync_base::types::{Level, Outcome, Rejected};
+use std::sync::Arc;
+use std::sync::atomic::AtomicUsize;
+use std::sync::atomic::Ordering::Relaxed;
+use std::task::Waker;
+
+use nodesync_base::types::{FreeMemory, Level, Outcome, Rejected};
 use nodesync_commands::Command;
 use nodesync_commands::table::{level_is_unknown, not_allowed_yet};
 use nodesync_protocol::{Limits, NodeRequest, Protocol, Reply};
@@ -64,6 +69,40 @@ fn hot_keys_count_the_reply_to_a_set_in_both_protocols() {
         assert!(reply_len > 0);
         let counted = connection.state.answered().uses[0].bytes as usize;
         assert_eq!(counted, request.len() + reply_len, "{}", request.escape_ascii());
+    }
+}
+
+#[test]
+fn a_long_request_is_refused_if_its_memory_is_gone_when_its_last_byte_comes() {
+    let set = format!("*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$3000000\r\n{}\r\n", "v".repeat(3_000_000));
+    let transaction = format!("*1\r\n$5\r\nMULTI\r\n{set}*1\r\n$4\r\nEXEC\r\n");
+    for (input, refusal) in [(&set, "-TRYAGAIN "), (&transaction, "-EXECABORT ")] {
+        let (limits, free) = (Limits::default(), Arc::new(AtomicUsize::new(64 << 20)));
+        let measured = Arc::clone(&free);
+        limits.working_memory.set_max(32 << 20);
+        limits
+            .working_memory
+            .set_gauge(Box::new(move || FreeMemory::exactly(measured.load(Relaxed))));
+        let (mut connection, mut input) = (connect(limits), input.as_bytes());
+        loop {
+            match connection.next_without_node() {
+                Stop::Memory => assert!(connection.reserve_request(Waker::noop())),
+                Stop::Next(Next::Flush) => {}
+                Stop::Next(Next::Read) if input.is_empty() => break,
+                Stop::Next(Next::Read) => {
+                    if input.len() == 1 {
+                        free.store(1 << 20, Relaxed);
+                    }
+                    let space = connection.space();
+                    let len = space.len().min(input.len() - 1).max(1);
+                    space[..len].copy_from_slice(input.split_off(..len).unwrap());
+                    connection.filled(len);
+                }
+                _ => panic!("the request was launched"),
+            }
+        }
+        let output = String::from_utf8(connection.output().take()).unwrap();
+        assert!(output.lines().last().unwrap().starts_with(refusal), "{output}");
     }
 }
 
