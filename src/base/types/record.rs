@@ -286,12 +286,12 @@ impl Record {
         deadline: Option<UnixTime>,
         fill: impl FnOnce(&mut [u8]),
     ) -> Record {
-        let (head, len) = (Head::flat(version, key, form), flat_len(key, value_len, deadline));
+        let len = flat_len(key, value_len, deadline);
         // Zeros first: that costs no more than joining the parts in a buffer, and saves a second
         // copy.
         let zeros = match ZEROS.get(..len) {
-            Some(zeros) => ThinArc::from_header_and_slice(head, zeros),
-            None => long_zeros(head, len).unwrap_or_else(|| abort_without(len)),
+            Some(zeros) => ThinArc::from_header_and_slice(Head::flat(version, key, form), zeros),
+            None => long_zeros(version, key, form, len).unwrap_or_else(|| abort_without(len)),
         };
         Record::of_zeros(zeros, key, deadline, fill)
     }
@@ -303,8 +303,8 @@ impl Record {
         value: &[u8],
         deadline: Option<UnixTime>,
     ) -> Option<Record> {
-        let head = Head::flat(version, key, Form::of(None, deadline.is_some()));
-        let zeros = long_zeros(head, flat_len(key, value.len(), deadline))?;
+        let form = Form::of(None, deadline.is_some());
+        let zeros = long_zeros(version, key, form, flat_len(key, value.len(), deadline))?;
         Some(Record::of_zeros(zeros, key, deadline, |to| to.copy_from_slice(value)))
     }
 
@@ -801,18 +801,23 @@ fn weight_of(object: &Object) -> usize {
     object.as_ref().memory()
 }
 
-/// A head with more zeros behind it than [`ZEROS`] has. `None` if the allocator has no such block.
-fn long_zeros(head: Head, len: usize) -> Option<ThinArc<Head, u8>> {
+/// A flat head with more zeros behind it than [`ZEROS`] has. `None` if the allocator has no such
+/// block.
+fn long_zeros(version: Version, key: &[u8], form: Form, len: usize) -> Option<ThinArc<Head, u8>> {
+    let head = || Head::flat(version, key, form);
     // The iterator is fast only in an optimized build.
     if cfg!(debug_assertions)
         && len <= DEBUG_ZEROS_MAX
         && let Some(zeros) = allocations::uncounted(|| try_zeros(len))
     {
-        let arc = ThinArc::try_from_header_and_slice(head, &zeros);
+        let arc = ThinArc::try_from_header_and_slice(head(), &zeros);
         allocations::uncounted(|| drop(zeros));
-        return arc.ok();
+        // Otherwise the second block may have taken the memory that was reserved for this one.
+        if let Ok(arc) = arc {
+            return Some(arc);
+        }
     }
-    ThinArc::try_from_header_and_iter(head, iter::repeat_n(0, len)).ok()
+    ThinArc::try_from_header_and_iter(head(), iter::repeat_n(0, len)).ok()
 }
 
 fn try_zeros(len: usize) -> Option<Vec<u8>> {
