@@ -291,7 +291,7 @@ impl GroupLinks {
         let memory = shared.store.working_memory();
         while let Some(LongCall { link_id, number, len }) = self.long_calls.admit(memory, waker) {
             let Some(link) = self.open.get_mut(&link_id) else { continue };
-            // The first call passes whatever the memory. No member has agreed to a publication.
+            // `admit` lets one call pass without free memory. A publication may be lost instead.
             if Addressed::brings_publications(&link.input[FrameHead::LEN..])
                 && memory.try_overdraw(Consumer::Call, len).is_none()
             {
