@@ -1,24 +1,11 @@
 //! Writes decimal numbers straight into a buffer, without formatting machinery, because every reply
 //! contains lengths. The format is that of Redis, which `types::parse_integer` reads.
 
+use core::fmt::NumBuffer;
+
 /// Appends the digits of `number`.
 pub fn put_i64(out: &mut Vec<u8>, number: i64) {
-    let mut text = [0; 20];
-    let mut first = text.len();
-    let mut rest = number.unsigned_abs();
-    loop {
-        first -= 1;
-        text[first] = b'0' + (rest % 10) as u8;
-        rest /= 10;
-        if rest == 0 {
-            break;
-        }
-    }
-    if number < 0 {
-        first -= 1;
-        text[first] = b'-';
-    }
-    out.extend_from_slice(&text[first..]);
+    out.extend_from_slice(number.format_into(&mut NumBuffer::new()).as_bytes());
 }
 
 /// Appends `digits`, with a point before the last `decimals` of them.

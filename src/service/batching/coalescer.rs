@@ -175,7 +175,18 @@ fn is_long(run: &Bytes) -> bool {
 /// The positions of a loop's clients among the requesters of one request.
 fn of_loop(requesters: &[Requester], io_loop: usize) -> Range<usize> {
     let start = requesters.partition_point(|requester| requester.client.io_loop < io_loop);
-    start..requesters.partition_point(|requester| requester.client.io_loop <= io_loop)
+    start..after_loop(requesters, io_loop)
+}
+
+/// The position at which a further client of a loop joins the requesters.
+#[inline]
+fn after_loop(requesters: &[Requester], io_loop: usize) -> usize {
+    let is_before = |requester: &Requester| requester.client.io_loop <= io_loop;
+    // A loop adds the clients of a turn one after the other, so most of them go to the end.
+    if requesters.last().is_none_or(is_before) {
+        return requesters.len();
+    }
+    requesters.partition_point(is_before)
 }
 
 /// A submitted request whose answer some event loops have yet to take.
@@ -311,7 +322,7 @@ impl Coalescer {
                 match self.coalesced.iter_mut().find(is_read) {
                     // One ReadIndex serves every read that waits when it begins (thesis §6.4).
                     Some(UnsentRequest { requesters, .. }) => {
-                        let at = of_loop(requesters, requester.client.io_loop).end;
+                        let at = after_loop(requesters, requester.client.io_loop);
                         requesters.insert(at, requester);
                     }
                     None => self.begin(RequestBody::Read, requester),
@@ -353,7 +364,7 @@ impl Coalescer {
             self.unsent_write(client).expect("a write is either sent or not")
         } else {
             let index = self.batch_for(&run, count);
-            (index, of_loop(&self.coalesced[index].requesters, client.io_loop).end)
+            (index, after_loop(&self.coalesced[index].requesters, client.io_loop))
         };
         let UnsentRequest { contents: RequestBody::Batch(batch), requesters, .. } =
             &mut self.coalesced[index]

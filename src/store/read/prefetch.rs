@@ -108,6 +108,10 @@ impl<'a> Prefetcher<'a> {
             targets,
             self.published.residency.has_cold(),
         );
+        // Most slots have neither a delta nor an overlay.
+        if slots.iter().flatten().all(|it| it.base.maps().1.is_none() && it.overlay.is_empty()) {
+            return;
+        }
         prefetch_in(slots.map(|slot| slot?.base.maps().1), targets, false);
         prefetch_in(slots.map(|slot| slot?.overlay.map()), targets, false);
         read(&slots.map(|slot| slot?.overlay.only()), Record::touch);
