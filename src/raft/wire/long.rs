@@ -195,3 +195,24 @@ impl Gathered {
         Ok(())
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_piece_moves_at_most_a_megabyte_of_earlier_pieces() {
+        let (content, mut whole) = (vec![7; 8 * LONG_LEN], Vec::new());
+        codec::encode_repair(&content, &mut whole);
+        let mut long = LongMessage::of_parts(vec![whole.split_off(HEAD_LEN).into()]);
+        let (mut gathered, mut piece, len) = (Gathered::default(), Vec::new(), long.total);
+        while long.put_pieces(1, &mut piece) {
+            assert_eq!(gathered.take(&piece[HEAD_LEN..], len), Ok(Some(None)));
+            let has_full_capacity = gathered.bytes.capacity() >= len;
+            assert_eq!(has_full_capacity, gathered.bytes.len() > LONG_LEN);
+            piece.clear();
+        }
+        let expected = Frame::Repair(content.into());
+        assert_eq!(gathered.take(&piece[HEAD_LEN..], len), Ok(Some(Some(expected))));
+    }
+}
