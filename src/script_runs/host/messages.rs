@@ -129,9 +129,9 @@ impl Workspace {
             }
             MessageRoute::Relay => self.add_relay(Scripted::Relay { is_sharded, channel, message }),
             MessageRoute::Return => {
-                self.result_bytes += size_of::<Publication>() + channel.len() + message.len();
                 let publication =
                     Publication { is_sharded, channel: channel.into(), message: message.into() };
+                self.result_bytes += publication.bytes();
                 self.messages.returned.push(publication);
             }
             // The client's node sends this message later, so no script may publish before then.
