@@ -191,6 +191,7 @@ use nodesync_base::types::{
 };
 use nodesync_search::Catalog;
 
+use apply::throttle::ProcessMemory;
 use records::loaded_values::LoadedValues;
 use removal::purge::Purger;
 use slot_writer::SlotWriter;
@@ -444,8 +445,9 @@ impl Store {
 
     /// Only for the owner of the [`Writer`].
     #[inline]
-    fn purger(&self) -> Purger<'_> {
-        Purger::new(&self.slots, &self.published, &self.groups.locks, &self.deletions)
+    fn purger<'a>(&'a self, throttle: Option<Throttle<'a>>) -> Purger<'a> {
+        let process = ProcessMemory::new(&self.memory, throttle);
+        Purger::new(&self.slots, &self.published, &self.groups.locks, &self.deletions, process)
     }
 
     /// The last index whose effects every read that starts from now on will see.

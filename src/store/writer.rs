@@ -25,7 +25,7 @@ use crate::apply::batch::Batch;
 use crate::apply::keyspace::BatchKeyspace;
 use crate::apply::merge::Merged;
 use crate::apply::purpose::Purpose;
-use crate::apply::throttle::{ProcessMemory, Throttle};
+use crate::apply::throttle::Throttle;
 use crate::changes::hook::{Change, Changes, Modification};
 use crate::changes::mass_deletion::MassDeletion;
 use crate::changes::pop_attempts::PopAttempt;
@@ -37,7 +37,6 @@ use crate::proposals::requests::{Admission, AppliedRequests};
 use crate::read::prefetch;
 use crate::read::reader_job::ReaderJob;
 use crate::records::garbage::Garbage;
-use crate::records::map::TABLE_BYTES_PER_RECORD;
 use crate::records::slot::database_of;
 use crate::snapshot::Snapshot;
 
@@ -624,15 +623,9 @@ impl Writer {
         purge: Purge,
         throttle: Option<Throttle<'_>>,
     ) -> Applied {
-        // A removal copies the table of its slot if a snapshot shares that.
-        if self.accounting.totals.stats.tombstones > 0 {
-            let stats = self.accounting.totals.stats;
-            let tables = (stats.keys + stats.tombstones) as usize * TABLE_BYTES_PER_RECORD;
-            ProcessMemory::new(&self.store.memory, throttle).wait_unless_free(tables);
-        }
         // Strong writes must stay above the floor too, so it counts as a version of the log.
         self.accounting.observe(floor);
-        self.store.purger().purge(&mut self.accounting, floor, purge);
+        self.store.purger(throttle).purge(&mut self.accounting, floor, purge);
         self.accounting.note_digests();
         Applied::Checkpoint { digest: self.state_digest() }
     }

@@ -27,6 +27,7 @@ mod indexes;
 mod indexing;
 mod language;
 mod low_memory;
+mod purges;
 mod requests;
 #[path = "../protocol/scripted.rs"]
 mod scripted;

@@ -102,6 +102,11 @@ impl Base {
         self.map.is_shared()
     }
 
+    /// The memory that a removal takes for its copy of a shared map.
+    pub fn copy_bytes(&self) -> usize {
+        self.map.copy_bytes()
+    }
+
     /// The map, if it has all records and is not shared. The caller may change only addresses.
     pub fn unshared_map(&mut self) -> Option<&mut Map> {
         (self.delta().is_none() && !self.is_shared()).then_some(&mut self.map)
@@ -188,8 +193,12 @@ impl Base {
 
     /// Removes the record of a key. A shared map is copied for it.
     pub fn remove(&mut self, key: &[u8], freed: &mut Vec<Record>) -> Option<Record> {
-        if allocations::is_checked() && (self.is_shared() || self.delta().is_some()) {
-            self.admit_table();
+        if allocations::is_checked() {
+            // The purge has made room for the copy.
+            allocations::admit(self.copy_bytes() as u64);
+            if self.delta().is_some() {
+                self.admit_table();
+            }
         }
         self.fold(freed);
         let removed = self.map.remove(key);

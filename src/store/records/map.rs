@@ -122,6 +122,12 @@ impl Map {
         self.0.as_ref().is_some_and(|table| !table.is_unique())
     }
 
+    /// The memory of that copy, or 0. It has the table's capacity, however few records are left.
+    pub fn copy_bytes(&self) -> usize {
+        let shared = self.0.as_ref().filter(|table| !table.is_unique());
+        shared.map_or(0, |table| size_of::<(usize, Table)>() + table.records.allocation_size())
+    }
+
     /// True if a further key makes its table grow.
     pub fn is_full(&self) -> bool {
         self.0.as_ref().is_some_and(|table| table.records.len() == table.records.capacity())

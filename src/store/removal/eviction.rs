@@ -149,7 +149,7 @@ impl BatchKeyspace<'_> {
             self.accounting.raise_floor_of(database, floor);
             self.store.published.set_floors(self.accounting);
             let keeps_history = self.level.rules().has_deletion_history;
-            left -= self.store.purger().forget_tombstones(
+            left -= self.store.purger(self.throttle).forget_tombstones(
                 self.accounting,
                 database,
                 floor,

@@ -2,6 +2,7 @@
 //! refuses every write that they would refuse. `replica/eventual/floor.rs` chooses the floor.
 
 use std::collections::BTreeSet;
+use std::mem;
 
 use nodesync_base::allocations;
 use nodesync_base::types::{Database, Key, Purge, Record, Version};
@@ -9,8 +10,9 @@ use nodesync_base::types::{Database, Key, Purge, Record, Version};
 use super::deletions::{DeletionHistory, last_change};
 use crate::accounting::keyspace::Accounting;
 use crate::accounting::published::Published;
+use crate::apply::throttle::ProcessMemory;
 use crate::groups::SharedLocks;
-use crate::records::slot::slot_of;
+use crate::records::slot::{SLOTS, slot_of};
 use crate::records::slots::Slots;
 
 /// Forgets tombstones.
@@ -22,6 +24,7 @@ pub(crate) struct Purger<'a> {
     published: &'a Published,
     locks: &'a SharedLocks,
     deletions: &'a DeletionHistory,
+    process: ProcessMemory<'a>,
 }
 
 impl<'a> Purger<'a> {
@@ -31,8 +34,9 @@ impl<'a> Purger<'a> {
         published: &'a Published,
         locks: &'a SharedLocks,
         deletions: &'a DeletionHistory,
+        process: ProcessMemory<'a>,
     ) -> Purger<'a> {
-        Purger { slots, published, locks, deletions }
+        Purger { slots, published, locks, deletions, process }
     }
 
     /// Raises the floor of all databases, and forgets tombstones up to it.
@@ -98,6 +102,7 @@ impl<'a> Purger<'a> {
         let mut superfluous: Vec<Key> = Vec::with_capacity(oldest().count());
         allocations::admit((superfluous.capacity() * size_of::<Key>()) as u64);
         superfluous.extend(oldest().cloned());
+        self.process.wait_unless_free(self.copy_bytes(&superfluous));
         // The history comes first, so that a reader finds a deletion in one place or the other.
         if keeps_history && !superfluous.is_empty() {
             let tombstones = superfluous.iter().map(|key| key.record());
@@ -111,5 +116,14 @@ impl<'a> Purger<'a> {
         }
         accounting.garbage.add(freed);
         count
+    }
+
+    /// The memory that the removal of these keys of one database takes: it copies each table that a
+    /// snapshot shares.
+    fn copy_bytes(&self, keys: &[Key]) -> usize {
+        let mut is_counted = [false; SLOTS];
+        let slots = keys.iter().map(|key| slot_of(key));
+        let distinct = slots.filter(|slot| !mem::replace(&mut is_counted[slot % SLOTS], true));
+        distinct.map(|slot| self.slots[slot].read().base.copy_bytes()).sum()
     }
 }
