@@ -31,6 +31,10 @@ const MARGIN_BYTES_MIN: u64 = 8 << 20;
 /// The largest margin.
 const MARGIN_BYTES_MAX: u64 = 256 << 20;
 
+/// Data leaves at least this much free. A full process still grows by a snapshot's buffers, by the
+/// tombstones of the first deletions, and by the pages of code that runs for the first time.
+const LATE_GROWTH_BYTES: u64 = 5 << 20;
+
 /// The program and its threads may take this much beside the data, without any freed page.
 const OVERHEAD_BYTES: u64 = 64 << 20;
 
@@ -111,8 +115,9 @@ impl Gauge {
     /// The memory that is left for writes. The store takes `stored` bytes of memory, and `data`
     /// bytes by the log's count. Measure the store first, so that a write in between counts twice.
     ///
-    /// Data may take half of the margin. So commands that use all working memory cause no write to
-    /// be refused. A write that begins below that mark may end in the next quarter of the margin.
+    /// Data may take up to half of the margin. So commands that use all working memory cause no
+    /// write to be refused. A write that begins below that mark may end a quarter of the margin
+    /// above it.
     pub fn headroom(&self, stored: u64, data: u64, pool: &WorkingMemory) -> ProcessHeadroom {
         let limit = self.limit();
         let last_quarter = limit / 4 * 3;
@@ -134,14 +139,14 @@ impl Gauge {
             self.reclaim();
             size = measure();
         }
-        // Under `ulimit` one failed allocation ends the node, and a snapshot or the tombstones of a
-        // few deletions take half of that small margin. So data leaves the whole of it.
-        let data_limit = limit.saturating_sub(if is_exact { self.margin() / 2 } else { 0 });
-        let left_before = |margin: u64| data_limit.saturating_sub(margin).saturating_sub(size);
+        // Under `ulimit` one failed allocation ends the node, so the mark leaves the whole margin.
+        let quarter = self.margin() / 4;
+        let kept_free = if is_exact { 3 * quarter } else { quarter.max(LATE_GROWTH_BYTES) };
+        let left = limit.saturating_sub(kept_free).saturating_sub(size);
         // The allocator rounds values up.
-        let growth_max = left_before(self.margin() / 4) / 8 * 7;
+        let growth_max = left / 8 * 7;
         ProcessHeadroom {
-            free: (size > last_quarter).then(|| left_before(self.margin() / 2)),
+            free: (size > last_quarter).then(|| left.saturating_sub(quarter)),
             data_max: (size > 0).then(|| data.saturating_add(growth_max)),
             counts_addresses: address_space::is_limited(),
             // A holder of old values may have begun or ended during the measurement.
