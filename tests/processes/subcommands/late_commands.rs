@@ -216,6 +216,16 @@ fn a_frozen_leader_does_not_send_an_import_to_its_successor() {
     }
 }
 
+/// True while the node has an established connection, by proc_net(5). False without that file.
+fn is_connected(node: &Node) -> bool {
+    const ESTABLISHED: &str = "01";
+    let (sockets, port) = (fs::read_to_string("/proc/net/tcp"), format!(":{:04X}", node.port));
+    sockets.unwrap_or_default().lines().any(|line| {
+        let fields = Vec::from_iter(line.split_whitespace());
+        matches!(fields[..], [_, local, _, ESTABLISHED, ..] if local.ends_with(&port))
+    })
+}
+
 #[test]
 fn a_close_overtakes_the_requests_that_a_frozen_node_has_not_taken() {
     let _shared = shared();
@@ -227,6 +237,8 @@ fn a_close_overtakes_the_requests_that_a_frozen_node_has_not_taken() {
     let writes = request(&["SET", "k", &"o".repeat(1000)]).repeat(1000);
     while connection.send(&writes).is_ok() {}
     drop(connection);
+    // A child that another test is starting has a copy of the socket until its `exec`.
+    eventually("the close has arrived", SOON, || (!is_connected(node)).then_some(()));
     node.signal(Signal::CONT);
     await_no_clients(node);
     assert!(settled_value(node, "k") == Reply::Nil);
