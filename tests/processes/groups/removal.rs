@@ -143,6 +143,8 @@ fn backups_bring_no_removed_group_back() {
     second.nodes[0].kill();
     restore(&[&old[1]], &mut second);
     wait_for_states(&second.nodes[0], "2 serving, 3 serving");
+    // A restored node lists the groups before it trusts its users.
+    second.wait_until_ready();
     assert_filled(&mut second.nodes[0].resp(), &keys);
     expect(&mut second.nodes[0].resp(), "ACL SETUSER kept on", "+OK");
     restore(&[&old[0]], &mut first);
