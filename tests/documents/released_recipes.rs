@@ -26,6 +26,13 @@ const ACCEPTED: [(&str, &str); 2] = [
     ("slowlog-max-len 8 repl-timeout 60", "slowlog-max-len 8 nosuch 60"),
 ];
 
+/// A step that the releases' scenarios take at a restored node before it serves, and its
+/// replacement, which waits for that node first.
+const AWAITED: (&str, &str) = (
+    "\nrecipe three-machines 'certificate prometheus'",
+    "\nhas greeting hello\nrecipe three-machines 'certificate prometheus'",
+);
+
 /// Calls `test` with the manual of a release, unless this clone lacks it.
 fn with_manual(commit: &str, test: impl FnOnce(&Manual)) {
     let source = tempfile::tempdir().unwrap();
@@ -41,7 +48,8 @@ fn with_manual(commit: &str, test: impl FnOnce(&Manual)) {
         let manual = Manual::at(source.path());
         for path in &manual.scripts {
             let text = fs::read_to_string(path).unwrap();
-            let text = ACCEPTED.iter().fold(text, |text, (from, to)| text.replace(from, to));
+            let changes = ACCEPTED.iter().chain([&AWAITED]);
+            let text = changes.fold(text, |text, (from, to)| text.replace(from, to));
             fs::write(path, text).unwrap();
         }
         test(&manual);
